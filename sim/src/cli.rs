@@ -82,8 +82,8 @@ enum Command {
     /// Enumerate the orders of messages, crashes and timers in small scopes. On a violation, print
     /// its schedule and exit with status 129.
     Scopes {
-        /// Names of the scopes: read, submit, lease, cancel, membership or torn-write (default:
-        /// all).
+        /// Names of the scopes: read, submit, lease, cancel, membership, torn-write or upgrade
+        /// (default: all).
         #[arg(value_parser = scopes::parse)]
         only: Vec<&'static Scope>,
         /// Most deviations from the default order in one schedule (default: each scope's own

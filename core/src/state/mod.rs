@@ -82,7 +82,7 @@ use crate::member::FeatureLevels;
 pub use crate::grant::NO_ACTOR;
 pub use calendars::{CalendarUse, CalendarUser};
 pub use changes::{ApplyError, Changes, Finished};
-pub use command::durable::copy::copy_has_entries;
+pub use command::durable::copy::{copy_has_entries, copy_has_results, copy_keeps_keys};
 pub use command::{
     ArchivedTaskRef, Backfill, CalendarStep, Close, Command, Create, Fire, LimitsPatch,
     MissedFires, Open, OriginalRun, Patch, PrincipalRef, RaiseLevel, RequestId, Rerun, RerunKind,

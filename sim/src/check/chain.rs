@@ -14,7 +14,7 @@ use dtask_core::api::RecentFailures;
 use dtask_core::id::{Incarnation, IndexKey, NodeId, Token};
 use dtask_core::limits;
 use dtask_core::log::{LogMetadata, Persist};
-use dtask_core::member::{FeatureLevels, LEVEL_1};
+use dtask_core::member::FeatureLevels;
 use dtask_core::node::index_key;
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::view::TaskStatus;
@@ -97,7 +97,8 @@ impl WrittenEntries {
         behind.filter(|(_, (_, conf, _))| !conf).map(|(_, (.., data))| &**data)
     }
 
-    fn entry(&self, index: u64) -> Option<&(u64, bool, Bytes)> {
+    /// The term of an entry, whether it changes the membership, and its data.
+    pub fn entry(&self, index: u64) -> Option<&(u64, bool, Bytes)> {
         self.entries.get(usize::try_from(index.checked_sub(self.first)?).ok()?)
     }
 }
@@ -134,7 +135,7 @@ pub struct CommittedLog {
 }
 
 /// The reference state supports every feature level.
-const ANY: FeatureLevels = FeatureLevels { min: LEVEL_1, max: u32::MAX };
+const ANY: FeatureLevels = FeatureLevels { max: u32::MAX, ..FeatureLevels::SUPPORTED };
 
 impl std::fmt::Debug for CommittedLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -156,6 +156,11 @@ impl DiskModel {
         Self { durable, pending: VecDeque::new() }
     }
 
+    /// A disk that already holds `log`.
+    pub fn holding(log: &Recovered) -> Self {
+        Self { durable: LogSummary::from_recovered(log), pending: VecDeque::new() }
+    }
+
     /// Whether the disk records the founding voters.
     pub const fn is_formed(&self) -> bool {
         self.durable.formed

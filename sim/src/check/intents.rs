@@ -10,7 +10,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use dtask_core::api::{BackfillRange, Mutation, Reply, Request};
 use dtask_core::grant::{NO_ACTOR, Principal};
 use dtask_core::id::Ticket;
-use dtask_core::member::LEVEL_2;
 use dtask_core::spec::RecurrenceRule;
 use dtask_core::state::{Applied, Backfill, Command, PrincipalRef};
 use dtask_core::time::Timestamp;
@@ -33,21 +32,20 @@ pub struct Intents {
 }
 
 impl Intents {
-    /// Records a request that reaches a node with the feature level `level` and the applied index
-    /// `applied`. Returns the position and hash of each of its intents.
+    /// Records a request that reaches a node with the applied index `applied`. Returns the position
+    /// and hash of each of its intents.
     pub fn on_request(
         &mut self,
         ticket: Ticket,
         request: &Request,
         by: Option<&Principal>,
-        level: u32,
         applied: u64,
     ) -> Vec<(usize, u64)> {
         if let Request::Mutate(Mutation::Backfill { id, range: Some(range), .. }) = request {
             self.backfill_ranges.entry(id.clone()).or_default().push(*range);
         }
         let mut hashes = Vec::new();
-        for (position, intent) in intents_of_request(request, level) {
+        for (position, intent) in intents_of_request(request) {
             let hash = hash(by.map(as_by), &intent);
             self.requested.entry(hash).or_default();
             self.pending.insert(ticket, applied);
@@ -91,7 +89,7 @@ impl Intents {
             };
             hold!(
                 "S65",
-                intents_of_request(request, LEVEL_2).iter().all(is_committed),
+                intents_of_request(request).iter().all(is_committed),
                 "{request:?} is acknowledged, but no entry after {arrived} carries it out"
             );
         }
@@ -181,7 +179,7 @@ fn as_by(caller: &Principal) -> PrincipalRef<'_> {
 
 fn hash(by: Option<PrincipalRef<'_>>, intent: &Intent<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
-    // An unauthenticated client has a principal only in a bulk action, which level 2 drops.
+    // An unauthenticated client has a principal only in a bulk action.
     let by = by.filter(|by| by.name != NO_ACTOR);
     (by.map(|by| (by.name, by.hash)), intent).hash(&mut hasher);
     hasher.finish()

@@ -1,11 +1,11 @@
-//! S24: nothing on disk or on the wire exceeds the state's feature level, which rises only to a
-//! level that every voter has announced (P15.1, P15.3).
+//! S24: nothing on disk or on the wire exceeds the state's feature level, which rises above the
+//! floor only to a level that every voter has announced (P15.1, P15.3).
 
 use std::collections::BTreeMap;
 
 use dtask_core::id::NodeId;
 use dtask_core::log::Persist;
-use dtask_core::member::{FeatureLevels, LEVEL_1};
+use dtask_core::member::{FeatureLevels, LEVEL_FLOOR};
 use dtask_core::state::command::entry::{EntryHeader, EntryRef};
 use dtask_core::state::{Applied, Command, RaiseLevel};
 
@@ -22,7 +22,7 @@ pub struct LevelModel {
 
 impl Default for LevelModel {
     fn default() -> Self {
-        Self { now: LEVEL_1, announced: BTreeMap::new() }
+        Self { now: FeatureLevels::SUPPORTED.min, announced: BTreeMap::new() }
     }
 }
 
@@ -46,7 +46,8 @@ impl LevelModel {
                 let other = members.now().all(MemberRole::Voter).map(id).find(|id| !knows(id));
                 hold!(
                     "S24",
-                    other.is_none() && *to == self.now + 1,
+                    // S133 checks the majority that suffices up to the floor.
+                    (other.is_none() || *to <= LEVEL_FLOOR) && *to == self.now + 1,
                     "entry {index} raises level {} to {to}, which node {other:?} has not announced",
                     self.now
                 );

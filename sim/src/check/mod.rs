@@ -14,6 +14,7 @@ pub mod duties;
 pub mod effects;
 pub mod fairness;
 pub mod finality;
+pub mod floor;
 pub mod gaps;
 pub mod history;
 pub mod intents;

@@ -167,8 +167,8 @@ impl Occurrences {
         Ok(new)
     }
 
-    /// S127: from level 4, a plan marks each future occurrence that only the start excludes, so
-    /// that it can return. `self` has the occurrences before the plan.
+    /// S127: a plan marks each future occurrence that only the start excludes, so that it can
+    /// return. `self` has the occurrences before the plan.
     pub fn s127_start_is_marked(
         &self,
         rule: &MovingRule<'_>,
@@ -273,12 +273,6 @@ impl Occurrences {
             });
         }
         originals
-    }
-
-    /// The occurrences as a cluster below level 4 stores them.
-    pub fn without_shared(mut self) -> Self {
-        self.0.values_mut().for_each(|series| series.shared_after = None);
-        self
     }
 
     /// The fire times from the next one on, if no calendar changes.

@@ -102,7 +102,7 @@ fn s35_one_competing_run_is_queued(state: &State, ledger: &Ledger, run: &LedgerR
     // A run need not be queued until its jitter has passed, or while others of its key are ahead.
     let due =
         |(_, run): &(u64, &LedgerRecord)| run.due_by <= ledger.at() && run.profile.key.is_empty();
-    let must = rivals.iter().any(|it| due(it) && !ledger.may_wait_for_ending(it.1));
+    let must = rivals.iter().any(due);
     hold!(
         "S35",
         first == 1 || first == 0 && !must,

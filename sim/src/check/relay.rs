@@ -8,7 +8,6 @@ use dtask_core::api::Reply;
 use dtask_core::effect::Effect;
 use dtask_core::frame::{LeaderFrame, Progress, WorkerFrame};
 use dtask_core::id::{SessionId, Token};
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Command, State};
 
@@ -21,7 +20,7 @@ pub struct Relay {
     term: u64,
     /// The latest progress of each attempt, with its session and the time of its arrival.
     progress: BTreeMap<Token, (SessionId, Progress, u64)>,
-    /// The attempts whose lease was renewed at level 3 after their latest progress arrived.
+    /// The attempts whose lease was renewed after their latest progress arrived.
     progress_in_time: BTreeSet<Token>,
     checkpoints: BTreeMap<Token, Checkpoint>,
     reported: BTreeSet<Token>,
@@ -101,12 +100,10 @@ impl Relay {
                     for (token, checkpoint) in &mut self.checkpoints {
                         checkpoint.is_in_time |= extends.contains(token);
                     }
-                    if state.level() >= LEVEL_3 {
-                        let has_progress = |token: &&Token| {
-                            self.progress.get(*token).is_some_and(|it| it.0 == *session)
-                        };
-                        self.progress_in_time.extend(extends.iter().filter(has_progress));
-                    }
+                    let has_progress = |token: &&Token| {
+                        self.progress.get(*token).is_some_and(|it| it.0 == *session)
+                    };
+                    self.progress_in_time.extend(extends.iter().filter(has_progress));
                     let is_closed_by_report = |token: Token| {
                         let outcome = ledger.attempt(token).and_then(|it| it.outcome);
                         state.open_attempt(token).is_none() && outcome != Some(AttemptOutcome::Lost)

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::frame::{AttemptReport, WorkerFrame};
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::spec::durable::{JournalWrite, Suspension};
 use dtask_core::state::{Applied, Close, Command, ProgressRef};
@@ -19,19 +18,18 @@ use super::{Verdict, hold};
 pub struct WorkerMessages {
     /// The name of each instance, and its lease in milliseconds.
     hellos: BTreeMap<InstanceId, (Box<str>, u128)>,
-    /// Each report, with the feature level of the node that received it.
-    reports: BTreeMap<Token, Vec<(AttemptReport, u32)>>,
+    reports: BTreeMap<Token, Vec<AttemptReport>>,
     /// The hashes of the checkpoints that were sent.
     checkpoints: BTreeSet<(Token, u64)>,
-    /// The latest journal write with each sequence number, and the lowest level that it met.
-    writes: BTreeMap<(Token, u64), (JournalWrite, u32)>,
+    /// The latest journal write with each sequence number.
+    writes: BTreeMap<(Token, u64), JournalWrite>,
     /// The hash of the latest `Save` command of each open attempt.
     last_saved: BTreeMap<Token, u64>,
 }
 
 impl WorkerMessages {
-    /// Records a frame that reaches a node with the feature level `level`.
-    pub fn on_frame(&mut self, frame: &WorkerFrame, level: u32) {
+    /// Records a frame that reaches a node.
+    pub fn on_frame(&mut self, frame: &WorkerFrame) {
         match frame {
             WorkerFrame::Hello(hello) => {
                 self.hellos.insert(hello.instance, (hello.name.clone(), hello.lease.as_millis()));
@@ -41,16 +39,14 @@ impl WorkerMessages {
             }
             WorkerFrame::Writes(writes) => {
                 for write in writes {
-                    let key = (write.token, write.sequence);
-                    let level = self.writes.get(&key).map_or(level, |earlier| earlier.1.min(level));
-                    self.writes.insert(key, (write.clone(), level));
+                    self.writes.insert((write.token, write.sequence), write.clone());
                 }
             }
             WorkerFrame::Reports(reports) => {
                 for report in reports {
                     let saved = report.saved.as_deref().map(xxh3_64);
                     self.checkpoints.extend(saved.map(|saved| (report.token, saved)));
-                    self.reports.entry(report.token).or_default().push((report.clone(), level));
+                    self.reports.entry(report.token).or_default().push(report.clone());
                 }
             }
             WorkerFrame::Heartbeat { .. }
@@ -86,13 +82,7 @@ impl WorkerMessages {
             }
             Command::Write(write) => {
                 let sent = self.writes.get(&(write.token, write.sequence));
-                let is_sent = sent.is_some_and(|(sent, level)| {
-                    let mut older = sent.clone();
-                    for entry in &mut older.changes.entries {
-                        (entry.error_class, entry.identity) = Default::default();
-                    }
-                    *sent == **write || *level < LEVEL_4 && older == **write
-                });
+                let is_sent = sent.is_some_and(|sent| *sent == **write);
                 hold!("S65", is_sent, "{command:?}, but the worker sent {sent:?}");
             }
             Command::Close(close) if matches!(answer, Applied::Closed { .. }) => {
@@ -100,8 +90,8 @@ impl WorkerMessages {
                 let saved = self.last_saved.remove(&close.token);
                 // S68 checks the attempts that the leader closes itself.
                 let is_expiry = close.outcome == AttemptOutcome::Lost && close.retryable;
-                let matches = |(report, level): &(AttemptReport, u32)| {
-                    is_close_of(report, *level, close, ledger)
+                let matches = |report: &AttemptReport| {
+                    is_close_of(report, close, ledger)
                         && report.saved.as_ref().is_none_or(|data| Some(xxh3_64(data)) == saved)
                 };
                 hold!(
@@ -110,8 +100,8 @@ impl WorkerMessages {
                     "{close:?} with the checkpoint {saved:?} matches none of {reports:?}"
                 );
                 // The leader may close an attempt as lost without having read its report.
-                if let (false, Some((report, level))) = (is_expiry, reports.first()) {
-                    s115_close_has_the_reported_progress(report, *level, close)?;
+                if let (false, Some(report)) = (is_expiry, reports.first()) {
+                    s115_close_has_the_reported_progress(report, close)?;
                 }
             }
             _ => {}
@@ -120,19 +110,15 @@ impl WorkerMessages {
     }
 }
 
-/// S115: from level 3, the progress of a report reaches the log.
-fn s115_close_has_the_reported_progress(
-    report: &AttemptReport,
-    level: u32,
-    close: &Close<'_>,
-) -> Verdict {
-    let Some(sent) = report.progress.as_deref().filter(|_| level >= LEVEL_3) else { return Ok(()) };
+/// S115: the progress of a report reaches the log.
+fn s115_close_has_the_reported_progress(report: &AttemptReport, close: &Close<'_>) -> Verdict {
+    let Some(sent) = report.progress.as_deref() else { return Ok(()) };
     let logged = close.progress.map(ProgressRef::to_view);
     hold!("S115", logged.is_some_and(|it| it.value == *sent), "{close:?} lacks {sent:?}");
     Ok(())
 }
 
-fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &Ledger) -> bool {
+fn is_close_of(report: &AttemptReport, close: &Close<'_>, ledger: &Ledger) -> bool {
     let AttemptReport {
         token,
         outcome,
@@ -159,8 +145,6 @@ fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &L
             && !not_started
             && run.is_some_and(|run| run.profile.conditions().at_most_once)
     });
-    // Level 1 drops `retry_after_ms`.
-    let is_dropped = level < LEVEL_2 && close.again_after_ms.is_none();
     let expected = Close {
         slot: close.slot,
         token: *token,
@@ -172,10 +156,9 @@ fn is_close_of(report: &AttemptReport, level: u32, close: &Close<'_>, ledger: &L
         output,
         error,
         tail,
-        again_after_ms: again_after_ms.or(retry_after_ms.filter(|_| !is_dropped)),
-        retry_exactly: *retry_exactly && (level >= LEVEL_3 || close.retry_exactly),
-        // The level can rise between the report and its command.
-        error_class: if level < LEVEL_4 && close.error_class.is_empty() { "" } else { error_class },
+        again_after_ms: again_after_ms.or(*retry_after_ms),
+        retry_exactly: *retry_exactly,
+        error_class,
         // S115 checks it.
         progress: close.progress,
         suspension: suspension.as_ref().map(Suspension::as_ref),

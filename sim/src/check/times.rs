@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use dtask_core::member::LEVEL_2;
 use dtask_core::state::view::TaskView;
 use dtask_core::time::Timestamp;
 
@@ -28,8 +27,8 @@ impl TaskTimes {
 
     /// S64: `failing_since` is the time of the first failure after the latest success, and
     /// `spec_changed_at` is the time of the latest edit. `task` was read after an entry with the time
-    /// `at`, which was applied at the feature level `level`.
-    pub fn s64_task_times_match(&mut self, task: &TaskView, at: Timestamp, level: u32) -> Verdict {
+    /// `at`.
+    pub fn s64_task_times_match(&mut self, task: &TaskView, at: Timestamp) -> Verdict {
         let now = ShownTimes {
             failures: task.consecutive_failures,
             failing_since: task.failing_since(),
@@ -40,13 +39,12 @@ impl TaskTimes {
         let is_new_streak = before.failures == 0 || task.last_success_at == Some(at);
         let failing_since = match now.failures {
             0 => None,
-            2.. if level < LEVEL_2 => None,
             _ if is_new_streak => Some(at),
             _ => before.failing_since,
         };
         let spec_changed_at = match now.revision == before.revision {
             true => before.spec_changed_at,
-            false => (level >= LEVEL_2).then_some(at),
+            false => Some(at),
         };
         hold!(
             "S64",

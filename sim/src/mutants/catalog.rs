@@ -23,6 +23,8 @@ catalog! {
     NodeIdReused: "A new member gets the id of a removed one.",
     DirectoryNotSynced: "A restarted node trusts file names that were never synced.",
     FeatureLevelIgnored: "The leader writes entries at its binary's level, not the cluster's.",
+    ServesBelowFloor: "A cluster serves requests before it has raised its level to the floor.",
+    FloorRaisedWithoutMajority: "One upgraded voter suffices to raise the level to the floor.",
     SnapshotLosesOpenCount: "Loading a snapshot does not count a queue's open attempts.",
     SnapshotOutrunsDisk: "A snapshot is buffered in memory when the disk is slow.",
     SnapshotDropsWaiters: "Installing a snapshot never replies to clients whose task finished.",
@@ -113,7 +115,6 @@ catalog! {
     SupersededClusterRuns: "A cluster keeps running after a restore claims its database.",
     // Replay, why and forecast
     ReplayAppliesUncommitted: "A replay applies entries that were never committed.",
-    ReadyTimeStoredAtLevel1: "An attempt records when its run was queued, even at level 1.",
     WaitRowSurvivesElection: "A line's recorded reason is still used after an election.",
     LateLeaderUnrecorded: "A leader does not record that it is behind with due times.",
     WhyUsesRuleAfterEdit: "A past time is judged by the schedule's rule after a later edit.",

@@ -3,16 +3,18 @@
 
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::consensus::EnvelopeBody;
-use dtask_core::effect::Effect;
+use dtask_core::effect::{Effect, HaltCause};
 use dtask_core::frame::LeaderFrame;
 use dtask_core::node::Node;
 use dtask_core::state::view::TaskStatus;
 
+use super::upgrade::UpgradedLog;
 use crate::check::chain::{CommittedLog, WrittenEntries};
 use crate::check::clients::ClientRecord;
 use crate::check::durable::DiskModel;
 use crate::check::effects::HandlerTracker;
 use crate::check::finality::Finality;
+use crate::check::floor::s133_nothing_is_served_below_the_floor;
 use crate::check::ledger::LedgerEvent;
 use crate::check::members::MemberRole;
 use crate::check::wire::RaftTraffic;
@@ -24,12 +26,16 @@ pub(super) const TASK: &str = "task";
 #[derive(Default)]
 pub(super) struct Checks {
     pub(super) chain: CommittedLog,
+    /// Replaces `chain` in a cluster that starts from recorded disks.
+    pub(super) upgraded: Option<UpgradedLog>,
     pub(super) clients: ClientRecord,
     pub(super) handlers: HandlerTracker,
     pub(super) finality: Finality,
     traffic: RaftTraffic,
     pub(super) written: [WrittenEntries; 3],
     pub(super) applied: [u64; 3],
+    /// The highest feature level of each node that runs an old binary.
+    pub(super) max_levels: [Option<u32>; 3],
     /// The index of the entry that created the task.
     created: Option<u64>,
     pub(super) reads_served: u64,
@@ -50,13 +56,17 @@ impl Checks {
         effects: &[Effect],
         disks: &[&DiskModel],
     ) -> Verdict {
+        s133_nothing_is_served_below_the_floor(node, effects)?;
         for effect in effects {
             if let Effect::Persist(persist) = effect {
                 self.written[who].on_persist(persist);
             }
         }
         let applied = node.state().applied_index();
-        if applied > self.applied[who] {
+        if let Some(log) = &mut self.upgraded {
+            let from = std::mem::replace(&mut self.applied[who], applied);
+            log.on_applied(who, (&self.written[who], from), node.state())?;
+        } else if applied > self.applied[who] {
             self.on_applied(who, applied, disks)?;
             self.chain.s6_equal_index_equal_digest(who, applied, node.state().digest())?;
             let members = node.consensus().members();
@@ -99,6 +109,8 @@ impl Checks {
             Effect::ToWorker { frame: LeaderFrame::Acknowledged(ranges), .. } => {
                 self.finality.s42_report_is_committed(self.chain.ledger(), ranges)?;
             }
+            // P15.3: an old binary halts at the entry that raises the level.
+            Effect::Halt { cause: HaltCause::Level, .. } if self.max_levels[who].is_some() => {}
             Effect::Halt { reason, .. } => {
                 let is_removed = self.chain.members().now().role(who) == Some(MemberRole::Removed);
                 hold!("L7", is_removed, "node {} halts: {reason}", who + 1);
@@ -116,6 +128,7 @@ impl Checks {
         reply: &Reply,
     ) -> Verdict {
         match (request, reply) {
+            _ if self.upgraded.is_some() => {}
             (_, Reply::Submitted(results)) => {
                 for accepted in results.iter().flatten() {
                     self.clients.acknowledged((who, 0), TASK, accepted, self.chain.ledger())?;

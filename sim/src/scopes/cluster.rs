@@ -94,7 +94,7 @@ fn node_at(server: &str) -> usize {
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts the first `count` nodes as the founders of a cluster.
+    /// The first `count` nodes as the founders of a cluster. None is running yet.
     pub(super) fn new(explorer: &'a mut Explorer, count: usize) -> Result<Self, Violation> {
         let (voters, mut checks) = (founders(count), Checks::default());
         checks.chain.formed(&voters);
@@ -103,7 +103,7 @@ impl<'a> Cluster<'a> {
             Ok(Host { driver: None, storage, is_switched_off: who >= count })
         };
         let wall = Timestamp::from_seconds(1_800_000_000);
-        let mut cluster = Self {
+        Ok(Self {
             explorer,
             network: Network::default(),
             checks,
@@ -119,9 +119,7 @@ impl<'a> Cluster<'a> {
             connection: None,
             handler: None,
             do_handlers_succeed: false,
-        };
-        cluster.restart()?;
-        Ok(cluster)
+        })
     }
 
     pub(super) fn config(&self, who: usize) -> NodeConfig {
@@ -148,7 +146,12 @@ impl<'a> Cluster<'a> {
             let recovered = self.hosts[who].storage.open()?;
             self.checks.written[who].restart(&recovered.entries);
             self.checks.applied[who] = 0;
-            self.hosts[who].driver = Some(Driver::new(Node::new(self.config(who), recovered)));
+            let mut config = NodeConfig { incarnation: recovered.incarnation, ..self.config(who) };
+            config.levels.max = self.checks.max_levels[who].unwrap_or(config.levels.max);
+            if let Some(log) = &self.checks.upgraded {
+                config.finished_ids_max = log.recording.dedup_capacity;
+            }
+            self.hosts[who].driver = Some(Driver::new(Node::new(config, recovered)));
             self.network.record(Process::Node(who), self.hosts[who].storage.crashes);
             self.node_turn(who, Vec::new())?;
         }

@@ -8,6 +8,7 @@ mod network;
 mod phases;
 mod scripts;
 mod storage;
+mod upgrade;
 
 use std::time::Instant;
 
@@ -54,6 +55,12 @@ pub const ALL: &[Scope] = &[
         bound: 0,
         bugs: &[Bug::TornWriteLooksCorrupt, Bug::DirectoryNotSynced],
         script: scripts::torn_write,
+    },
+    Scope {
+        name: "upgrade",
+        bound: 0,
+        bugs: &[Bug::ServesBelowFloor, Bug::FloorRaisedWithoutMajority],
+        script: scripts::upgrade,
     },
 ];
 

@@ -42,6 +42,7 @@ impl<'a> Cluster<'a> {
     pub(super) fn formed(explorer: &'a mut Explorer, founders: usize) -> Flow<Self> {
         let steps = explorer.steps.take();
         let mut cluster = Self::new(explorer, founders)?;
+        cluster.restart()?;
         cluster.prepare(|it| it.checks.chain.state().level() == FeatureLevels::SUPPORTED.max)?;
         cluster.skip(Duration::ZERO)?;
         // A report omits how the cluster formed, which is the same in every schedule.

@@ -1,5 +1,6 @@
 //! The script of each scope. A script is ordinary code whose choices and phases are enumerated.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use dtask_core::api::{MembershipRequest, Mutation, Reply, Request};
@@ -7,8 +8,10 @@ use dtask_core::consensus::{HardState, LogEntry};
 use dtask_core::id::{Incarnation, NodeId};
 use dtask_core::limits::LEASE_TTL_MIN;
 use dtask_core::log::Persist;
+use dtask_core::member::FeatureLevels;
 use dtask_core::spec::{Backoff, TaskDraft};
 use dtask_core::state::view::TaskStatus;
+use dtask_core::time::Timestamp;
 use dtask_core::worker::HandlerExit;
 
 use super::checks::TASK;
@@ -17,8 +20,10 @@ use super::explorer::{Explorer, Flow, fold};
 use super::network::Process;
 use super::phases::Early::{Deviates, Never, Races};
 use super::storage::Storage;
+use super::upgrade::UpgradedLog;
 use crate::check::members::MemberRole;
 use crate::check::{Verdict, hold};
+use crate::recording::Recording;
 
 /// Enough time for 2 elections.
 const ELECTION: Duration = Duration::from_secs(2);
@@ -341,4 +346,71 @@ fn torn_twice(explorer: &mut Explorer) -> Flow {
     log.lose_power();
     log.open()?;
     Ok(())
+}
+
+/// Short runs with 3 different tails, in which no node needs another node's snapshot. Each is listed
+/// with its level and the time of its last entry.
+static RECORDINGS: LazyLock<[(Recording, u32, Timestamp); 3]> = LazyLock::new(|| {
+    let files: [&[u8]; 3] = [
+        include_bytes!("../../recordings/level1/short.zlib"),
+        include_bytes!("../../recordings/level2/short.zlib"),
+        include_bytes!("../../recordings/level3/short.zlib"),
+    ];
+    files.map(Recording::decode).map(|recording| {
+        let last = recording.replay(0, |_, _| {});
+        (recording, last.level(), last.at())
+    })
+});
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Exception {
+    Nothing,
+    /// The node starts only when the others serve.
+    Absent,
+    /// The node runs a binary that knows no level above the cluster's.
+    OldBinary,
+    /// Both other nodes run that binary.
+    OnlyUpgraded,
+}
+
+/// The first start of this release on the disks of a crashed cluster below the floor (S5, S6, S133,
+/// L1). The leader or all nodes crash at any step.
+pub(super) fn upgrade(explorer: &mut Explorer) -> Flow {
+    use Exception::{Absent, Nothing, OldBinary, OnlyUpgraded};
+    let (recording, level, at) = &RECORDINGS[explorer.choose("recording", &[1, 2, 3]) - 1];
+    let exception = explorer.choose("exception", &[Nothing, Absent, OldBinary, OnlyUpgraded]);
+    let node = if exception == Nothing { 0 } else { explorer.choose("node", &[1, 2, 3]) - 1 };
+    let mut cluster = Cluster::new(explorer, 3)?;
+    // Leases and timers have fallen due during the stop.
+    cluster.now.wall = *at + Duration::from_secs(60);
+    cluster.checks.upgraded = Some(UpgradedLog::new(recording));
+    for (who, host) in cluster.hosts.iter_mut().enumerate() {
+        host.storage = Storage::recorded(node_id(who), &recording.disks[who])?;
+        host.is_switched_off = exception == Absent && who == node;
+        let is_old = exception == if who == node { OldBinary } else { OnlyUpgraded };
+        cluster.checks.max_levels[who] = is_old.then_some(*level);
+    }
+    cluster.restart()?;
+    if exception == OnlyUpgraded {
+        // S133 fails if any leader raises the level meanwhile.
+        cluster.skip(4 * ELECTION)?;
+    } else {
+        cluster.explore(Races, 2 * ELECTION, |it| it.leader().is_some())?;
+        let requests = || [reads(), vec![submit_of(1), Request::Cluster]].concat();
+        (0..3).try_for_each(|who| cluster.ask(who, requests()))?;
+        let fault = cluster.explorer.choose("fault", &[Fault::LeaderCrashes, Fault::AllRestart]);
+        cluster.inject(fault, cluster.target(), node)?;
+        cluster.restart()?;
+        cluster.prepare(|it| it.leader().is_some())?;
+        cluster.checks.upgraded.iter().try_for_each(UpgradedLog::s5_nothing_committed_is_lost)?;
+    }
+    // The operator upgrades and starts the remaining nodes.
+    for who in 0..3 {
+        if cluster.checks.max_levels[who].take().is_some() {
+            cluster.crash(who);
+        }
+        cluster.hosts[who].is_switched_off = false;
+    }
+    let level_of = |it: &Cluster| it.checks.upgraded.as_ref().map(|log| log.state.level());
+    cluster.finish(|it| level_of(it) == Some(FeatureLevels::SUPPORTED.max))
 }

@@ -1,15 +1,18 @@
 //! A node's log on a simulated disk, with every way in which a crash can leave it.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use dtask_core::consensus::cluster_id;
 use dtask_core::id::{GroupId, Incarnation, NodeId};
-use dtask_core::log::{DiskOp, LogIdentity, LogWriter, Persist, Recovered, RecoveredLog};
+use dtask_core::log::{DataFile, DiskOp, LogIdentity, LogWriter, Persist, Recovered, RecoveredLog};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::explorer::{Explorer, fold};
 use crate::check::Violation;
 use crate::check::durable::DiskModel;
 use crate::world::disk::Disk;
-use crate::world::log_thread::{find_log, perform};
+use crate::world::log_thread::{find_log, perform, snapshot_name};
 
 /// A segment has room for 4 KiB of records after its header.
 const SEGMENT_BYTES: u64 = 8 << 10;
@@ -37,14 +40,33 @@ impl Storage {
         Ok(storage)
     }
 
+    /// The disk that a node of an earlier release left.
+    pub(super) fn recorded(
+        node: NodeId,
+        files: &BTreeMap<DataFile, Vec<u8>>,
+    ) -> Result<Self, Violation> {
+        let (mut disk, model) = (Disk::default(), DiskModel::default());
+        for (file, bytes) in files {
+            disk.write(&file.name(), 0, bytes);
+            disk.sync(&file.name());
+        }
+        disk.sync_dir();
+        let mut storage = Self { node, disk, writer: None, waiting: Vec::new(), model, crashes: 0 };
+        storage.model = DiskModel::holding(&storage.find()?.recovered);
+        Ok(storage)
+    }
+
     /// Recovers the log, and compares it with what was written (S25).
     pub(super) fn open(&mut self) -> Result<Recovered, Violation> {
-        let found = self.find()?;
+        let mut found = self.find()?;
         let (mut writer, ops) = LogWriter::open(&found, SEGMENT_BYTES);
         self.perform(&ops);
         writer.synced();
         self.writer = Some(writer);
         self.model.s25_recovery_yields_a_written_prefix(&found.recovered)?;
+        let snapshot = found.recovered.meta.as_ref().map(|meta| snapshot_name(meta.index));
+        let snapshot = snapshot.and_then(|name| self.disk.read(&name));
+        found.recovered.snapshot.extend(snapshot.map(Bytes::copy_from_slice));
         Ok(found.recovered)
     }
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use dtask_core::api::{ExpectedVersion, Mutation, Request};
 use dtask_core::grant::Principal;
 use dtask_core::id::Serial;
-use dtask_core::member::LEVEL_3;
 use dtask_core::rng::Rng;
 use dtask_core::spec::{NewTask, Rate, Schedule};
 use dtask_core::state::{LimitsPatch, MissedFires, Patch};
@@ -175,7 +174,7 @@ impl World {
                 self.undo_later(super::settings::lift_quotas());
                 request
             }
-            ChangeKind::Settings => super::settings::draw_request(rng, self.chain.state().level()),
+            ChangeKind::Settings => super::settings::draw_request(rng),
         };
         self.send_request(who, request, Purpose::Change, 0);
     }
@@ -274,9 +273,10 @@ impl World {
             burst: draw_limit(rng, burst),
             ordered: pick(rng, &[None, Some(false), Some(true), Some(true)]),
         };
-        // An old cluster refuses the whole request, so most requests leave the new limits out.
-        let is_old = self.chain.ledger().level() < LEVEL_3 && rng.chance(7, 8);
-        let new = if is_old || rng.chance(1, 4) { new.below_level_3() } else { new };
+        let new = match rng.chance(1, 4) {
+            true => LimitsPatch { key_rate: Patch::Keep, burst: Patch::Keep, ordered: None, ..new },
+            false => new,
+        };
         if rng.chance(3, 4) {
             self.undo_later(Request::Mutate(Mutation::SetQueueLimits {
                 queue: queue.into(),

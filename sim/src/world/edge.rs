@@ -5,7 +5,6 @@
 use bytes::Bytes;
 use dtask_core::api::{ArchivedTask, Mutation, Rejection, Reply, Request};
 use dtask_core::id::{RunNumber, Ticket};
-use dtask_core::member::LEVEL_4;
 use dtask_core::spec::workflows::steps;
 use dtask_core::spec::{ArchivedUpstreams, Profile, UpstreamOutcome, UpstreamResult};
 use dtask_core::state::view::TaskView;
@@ -161,7 +160,7 @@ impl World {
         // The result of a workflow is its graph, which the simulator does not reproduce.
         let result = token.filter(|_| !task.profile.has_steps()).map(result_of);
         let outcome = UpstreamResult::new(fate, token, result.as_deref());
-        let Some(run) = run.filter(|_| state.level() >= LEVEL_4) else { return Some(outcome) };
+        let Some(run) = run else { return Some(outcome) };
         let live = state.find(id).map_or(Vec::new(), |task| state.attempt_views(task));
         let stored = token.and_then(|token| self.history.attempt(token)).map(|row| &row.view);
         let attempt = live.iter().find(|it| Some(it.token) == token).or(stored);

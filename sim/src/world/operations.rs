@@ -261,8 +261,8 @@ impl World {
     }
 
     pub(super) fn specs(&mut self, who: usize) -> Specs<'_> {
-        let (now, level) = (self.workload_now(), self.chain.state().level());
-        Specs { rng: &mut self.clients[who].rng, config: &self.config, now, level }
+        let now = self.workload_now();
+        Specs { rng: &mut self.clients[who].rng, config: &self.config, now }
     }
 
     /// Whether clients are less than `extra` tasks above the seed's limit.

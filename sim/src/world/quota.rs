@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use dtask_core::api::{Mutation, Rejection, Reply, Request};
 use dtask_core::limits::{CLASS_COST, NAMESPACE_QUOTA, RECORD_COST};
-use dtask_core::member::LEVEL_2;
 use dtask_core::spec::{NewTask, Profile, QuotasUpdate, Schedule, TraceContext};
 
 use super::World;
@@ -73,10 +72,10 @@ impl World {
         Ok(())
     }
 
-    /// Gives the namespace its own quota in half of the seeds that can. Returns its quota, or `None`
-    /// if that is unknown.
+    /// Gives the namespace its own quota in half of the seeds. Returns its quota, or `None` if that
+    /// is unknown.
     fn choose_quota(&mut self) -> Option<u64> {
-        if self.chain.state().level() < LEVEL_2 || self.config.seed.is_multiple_of(2) {
+        if self.config.seed.is_multiple_of(2) {
             return Some(NAMESPACE_QUOTA);
         }
         let namespaces = vec![("quota".into(), Some(OWN_QUOTA))];

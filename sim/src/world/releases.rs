@@ -2,19 +2,25 @@
 //! feature levels in any order, under load. The level above the current one exists only in tests.
 
 use dtask_core::effect::HaltCause;
-use dtask_core::member::{FeatureLevels, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
+use dtask_core::member::{FeatureLevels, LEVEL_FLOOR, TEST_LEVEL};
 use dtask_core::rng::Rng;
 
 use super::World;
 use super::config::{FaultProfile, log_uniform, maybe};
 use super::event::{OperatorAction, SimEvent};
+use super::names::pick;
 use super::trace::Probe;
 use crate::check::levels::raises_above;
 
 /// The release that introduced `level`, or a later one that `--max-level` holds there.
 const fn up_to(level: u32) -> FeatureLevels {
-    FeatureLevels { min: LEVEL_1, max: level }
+    FeatureLevels { max: level, ..FeatureLevels::SUPPORTED }
 }
+
+/// The previous release, this one and the next one.
+const PREVIOUS: FeatureLevels = up_to(LEVEL_FLOOR);
+const CURRENT: FeatureLevels = FeatureLevels::SUPPORTED;
+const NEXT: FeatureLevels = up_to(TEST_LEVEL);
 
 /// The releases that the nodes run.
 #[derive(Clone, Debug)]
@@ -23,44 +29,30 @@ pub struct Releases {
     pub now: Vec<FeatureLevels>,
     /// Mean time between changes, in microseconds; zero means none.
     pub change_every: u64,
-    /// The level of the seed's most common release. The newest release has one level more.
-    common: u32,
 }
 
 impl Releases {
     /// Draws them: the same release on every node, or a mixture.
     pub(super) fn draw(rng: &mut Rng, profile: FaultProfile, nodes: usize) -> Self {
         if profile == FaultProfile::Calm {
-            let current = FeatureLevels::SUPPORTED;
-            return Self { now: vec![current; nodes], change_every: 0, common: current.max };
+            return Self { now: vec![CURRENT; nodes], change_every: 0 };
         }
-        // Some seeds upgrade from the previous release to this one, and the others to the next.
-        let common = if rng.fork("common level").chance(3, 8) { LEVEL_3 } else { LEVEL_4 };
         // A quarter of the seeds start with a mixture.
-        let levels = [LEVEL_1, LEVEL_2, common, common, common, common + 1];
-        let all = levels.get(rng.below(8) as usize).copied();
-        // Durable tasks need level 3, which a cluster of older releases rarely reaches.
-        let all =
-            if profile == FaultProfile::Durable && rng.chance(7, 8) { Some(common) } else { all };
-        let mut one = || levels[rng.below(6) as usize];
-        let now = (0..nodes).map(|_| up_to(all.unwrap_or_else(&mut one))).collect();
-        Self { now, change_every: maybe(rng, 2_000_000, 30_000_000), common }
-    }
-
-    /// The newest release, which opens the state of every earlier one.
-    const fn newest(&self) -> FeatureLevels {
-        up_to(self.common + 1)
+        let releases = [PREVIOUS, PREVIOUS, CURRENT, CURRENT, CURRENT, NEXT];
+        let all = releases.get(rng.below(8) as usize).copied();
+        let now = (0..nodes).map(|_| all.unwrap_or_else(|| pick(rng, &releases))).collect();
+        Self { now, change_every: maybe(rng, 2_000_000, 30_000_000) }
     }
 }
 
 impl World {
     /// Installs a random release on a node and restarts it.
     pub(super) fn change_release(&mut self, who: usize) {
-        let newest = self.releases.newest();
-        let levels = [LEVEL_1, LEVEL_2, LEVEL_3, self.releases.common, newest.max];
-        let level = levels.get(self.rng.operator.below(6) as usize).copied();
         // The last choice is a release that no longer opens older state.
-        self.install(who, level.map_or(FeatureLevels { min: newest.max, ..newest }, up_to));
+        let releases =
+            [PREVIOUS, PREVIOUS, CURRENT, CURRENT, NEXT, FeatureLevels { min: TEST_LEVEL, ..NEXT }];
+        let levels = pick(&mut self.rng.operator, &releases);
+        self.install(who, levels);
     }
 
     fn install(&mut self, who: usize, levels: FeatureLevels) {
@@ -88,13 +80,13 @@ impl World {
         let FeatureLevels { min, max } = self.releases.now[who];
         let newer =
             self.chain.state().level() > max || raises_above(max, &host.written, host.applied);
-        if cause != HaltCause::Level || !(min > LEVEL_1 || newer) {
+        if cause != HaltCause::Level || !(min > CURRENT.min || newer) {
             return self.fail("L7", format!("node {} halts: {reason}", who + 1));
         }
         self.probes.hit(if newer { Probe::ProgramTooOld } else { Probe::ProgramTooNew });
         self.note(who as u32 + 1, "halts: wrong release", [min.into(), max.into(), 0]);
         self.node_crash(who, false);
-        self.releases.now[who] = self.releases.newest();
+        self.releases.now[who] = NEXT;
         self.schedule_restart(who);
     }
 }

@@ -17,7 +17,7 @@ use dtask_core::id::{ClusterId, Incarnation, InstanceId, NodeId, SessionId, Tick
 use dtask_core::limits;
 use dtask_core::log::{LogIdentity, LogWriter};
 use dtask_core::machine::Driver;
-use dtask_core::member::{FeatureLevels, LEVEL_1};
+use dtask_core::member::FeatureLevels;
 use dtask_core::node::{Input, Node, NodeConfig};
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::command::entry::EntryBuilder;
@@ -125,7 +125,7 @@ impl RestoredCluster {
         let mut history = baseline.history().copy();
         history.set_owner(cluster);
         let found = read_disk(&disk, id)?.ok_or_else(|| broken("its log is not found"))?;
-        let levels = FeatureLevels { min: LEVEL_1, max: state.level() };
+        let levels = FeatureLevels { max: state.level(), ..FeatureLevels::SUPPORTED };
         let defaults = NodeConfig::new(id, vec![id], incarnation, seed);
         Ok(Self {
             cluster,
@@ -316,12 +316,12 @@ impl RestoredCluster {
 
     fn feed(&mut self, input: Input) {
         if let Some(ContinuedLog { chain, .. }) = &mut self.log {
-            let (level, index) = (chain.state().level(), chain.len());
+            let index = chain.len();
             match &input {
                 Input::Request { ticket, request, by } => {
-                    chain.intents.on_request(*ticket, request, by.actor.as_deref(), level, index);
+                    chain.intents.on_request(*ticket, request, by.actor.as_deref(), index);
                 }
-                Input::Worker { frame, .. } => chain.worker_messages.on_frame(frame, level),
+                Input::Worker { frame, .. } => chain.worker_messages.on_frame(frame),
                 _ => {}
             }
         }

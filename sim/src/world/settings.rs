@@ -1,7 +1,6 @@
 //! Draws the updates of the cluster's settings that clients send.
 
 use dtask_core::api::{Mutation, Request};
-use dtask_core::member::LEVEL_3;
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::{NotifyEvent, NotifyTargets, QuotasUpdate, SettingsUpdate, StrictDedup};
@@ -12,16 +11,14 @@ use super::names::pick;
 use super::specs::draw_retention;
 
 /// Draws a request that reads the settings, or changes some of them.
-pub(super) fn draw_request(rng: &mut Rng, level: u32) -> Request {
+pub(super) fn draw_request(rng: &mut Rng) -> Request {
     if rng.chance(1, 8) {
         return Request::Settings { stale: rng.chance(1, 2) };
     }
     let mut url = || rng.chance(3, 4).then(|| format!("secret:hook-{}", rng.below(9)).into());
     let tasks = NotifyEvent::ALL.into_iter().filter_map(|event| Some((event, url()?))).collect();
     let (node, trouble) = (url(), url());
-    // Below level 3, the leader must refuse these.
-    let is_new = level >= LEVEL_3 || rng.chance(1, 8);
-    let targets = NotifyTargets { tasks, node, trouble: trouble.filter(|_| is_new) };
+    let targets = NotifyTargets { tasks, node, trouble };
     let retain_ms = rng.chance(1, 3).then(|| draw_retention(rng));
     Request::Mutate(Mutation::UpdateSettings(Box::new(SettingsUpdate {
         notify: match rng.below(8) {
@@ -35,10 +32,9 @@ pub(super) fn draw_request(rng: &mut Rng, level: u32) -> Request {
         retain_ms,
         retain_existing: retain_ms.is_some_and(|ms| ms != KEEP_FOREVER) && rng.chance(1, 3),
         quotas: QuotasUpdate::default(),
-        trouble_after_ms: (is_new && rng.chance(3, 4)).then(|| log_uniform(rng, 1_000, 5_000)),
-        retain_failed_ms: (is_new && rng.chance(1, 3))
-            .then(|| rng.chance(3, 4).then(|| draw_retention(rng))),
-        retain_audit_ms: (is_new && rng.chance(1, 3)).then(|| draw_retention(rng)),
+        trouble_after_ms: rng.chance(3, 4).then(|| log_uniform(rng, 1_000, 5_000)),
+        retain_failed_ms: rng.chance(1, 3).then(|| rng.chance(3, 4).then(|| draw_retention(rng))),
+        retain_audit_ms: rng.chance(1, 3).then(|| draw_retention(rng)),
     })))
 }
 

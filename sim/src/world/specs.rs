@@ -1,7 +1,6 @@
 //! Draws the specs that clients submit, and edits of them. Every spec is one that the API accepts.
 
 use bytes::Bytes;
-use dtask_core::member::LEVEL_3;
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
 use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
@@ -29,8 +28,6 @@ pub(super) struct Specs<'a> {
     pub(super) config: &'a Config,
     /// The replicated time, around which due times are drawn.
     pub(super) now: Timestamp,
-    /// The cluster's feature level.
-    pub(super) level: u32,
 }
 
 impl Specs<'_> {
@@ -51,13 +48,12 @@ impl Specs<'_> {
         (conditions.after, conditions.on_failure) = (after, pick(self.rng, &OnFailure::ALL));
         self.draw_notifications(&mut conditions);
         self.draw_hooks(namespace::of(&id), &mut conditions);
-        if self.has_at_level_3(Feature::Unique) {
+        if self.has(Feature::Unique) {
             conditions.unique = Some(pick(self.rng, &self.config.names.keys).into());
             conditions.unique_for_ms =
                 self.rng.chance(1, 2).then(|| log_uniform(self.rng, 100, 20_000));
         }
-        let is_durable = self.config.profile == FaultProfile::Durable
-            && self.rng.chance(if self.level >= LEVEL_3 { 10 } else { 1 }, 16);
+        let is_durable = self.config.profile == FaultProfile::Durable && self.rng.chance(10, 16);
         conditions.needs.durable = is_durable;
         let mut profile = Profile {
             kind: pick(self.rng, &self.config.names.kinds).into(),
@@ -197,11 +193,11 @@ impl Specs<'_> {
         task
     }
 
-    /// Makes 1 in `one_in` schedules name calendars, and fewer below level 3.
+    /// Makes 1 in `one_in` schedules name calendars.
     fn draw_calendars(&mut self, id: &str, schedule: &mut Schedule, one_in: u64) {
         if let Schedule::Recurring(recurrence) = schedule
             && self.config.has_calendars_and_sessions()
-            && self.rng.chance(1, if self.level >= LEVEL_3 { one_in } else { 16 })
+            && self.rng.chance(1, one_in)
         {
             calendars::name_calendars(self.rng, recurrence, namespace::of(id));
         }
@@ -209,11 +205,6 @@ impl Specs<'_> {
 
     fn has(&mut self, feature: Feature) -> bool {
         self.config.mix.has(self.rng, feature)
-    }
-
-    /// A cluster below level 3 refuses the whole task, so it rarely gets such a feature.
-    fn has_at_level_3(&mut self, feature: Feature) -> bool {
-        self.has(feature) && (self.level >= LEVEL_3 || self.rng.chance(1, 16))
     }
 
     fn duration_if(&mut self, feature: Feature) -> Option<u64> {
@@ -261,11 +252,9 @@ impl Specs<'_> {
         if !self.has(Feature::Notify) {
             return;
         }
-        // A cluster at feature level 1 refuses secrets and the newer events.
-        let is_level_2 = self.rng.chance(1, 2);
-        let scheme = if is_level_2 && self.rng.chance(1, 4) { "secret:" } else { "http://ops/" };
+        let scheme = if self.rng.chance(1, 8) { "secret:" } else { "http://ops/" };
         for event in NotifyEvent::ALL {
-            if self.rng.chance(2, 3) && (is_level_2 || event.required_level().is_none()) {
+            if self.rng.chance(2, 3) {
                 conditions.notify.push((event, format!("{scheme}{}", event.name()).into()));
             }
         }
@@ -275,7 +264,7 @@ impl Specs<'_> {
 
     /// Draws the hooks of a task in the namespace `home`.
     fn draw_hooks(&mut self, home: &str, conditions: &mut Conditions) {
-        if !self.has_at_level_3(Feature::Hooks) {
+        if !self.has(Feature::Hooks) {
             return;
         }
         let (rng, names) = (&mut *self.rng, self.config.names);
@@ -298,7 +287,7 @@ impl Specs<'_> {
             needs.extra_slots = 1 + self.rng.below(3) as u32;
         }
         let at_most_once = self.has(Feature::AtMostOnce);
-        let has_lost_retries = self.has_at_level_3(Feature::LostRetries) && !at_most_once;
+        let has_lost_retries = self.has(Feature::LostRetries) && !at_most_once;
         Conditions {
             queue_timeout_ms: self.duration_if(Feature::QueueTimeout),
             at_most_once,

@@ -323,8 +323,6 @@ probes! {
     WhyCompensating = "why named a compensation",
     WhyFoundRun = "why found the run of a time",
     WhyFoundNoRun = "why explained a time without a run",
-    WhyAtLevel1 = "why explained a run at level 1",
-    WhyAcrossRaise = "why explained a run across the first wait entry",
     WhyOverdue = "why doubted a wait because the leader was behind",
     WhyInGap = "why was partial because of a gap",
     WhyWaitedSecond = "why explained a second of a long wait",

@@ -15,6 +15,7 @@ use super::call::{ClientCall, request_id_of};
 use super::node::NodeHost;
 use super::trace::Probe;
 use crate::check::duties::LeaderTurn;
+use crate::check::floor::s133_nothing_is_served_below_the_floor;
 use crate::check::gaps::GapCoverage;
 use crate::check::ledger::{LedgerEvent, PriorTask};
 use crate::check::{Verdict, history, hold, replies};
@@ -32,13 +33,13 @@ impl World {
         match input {
             Input::Request { ticket, request, by } => {
                 let (key, by) = ((who, *ticket), by.actor.as_deref());
-                let (level, applied) = (state.level(), state.applied_index());
-                let intents = self.chain.intents.on_request(*ticket, request, by, level, applied);
+                let applied = state.applied_index();
+                let intents = self.chain.intents.on_request(*ticket, request, by, applied);
                 self.chain.intents.open.on_request(key, host.term(), intents);
                 self.calls.reads.on_request(key, request, self.chain.len(), self.chain.ledger());
             }
             Input::Worker { session, frame } => {
-                self.chain.worker_messages.on_frame(frame, state.level());
+                self.chain.worker_messages.on_frame(frame);
                 if let Some(instance) = host.offers.instance_of(*session) {
                     host.duties.on_frame(host.clock.mono(self.at), *session, instance, frame);
                 }
@@ -91,6 +92,9 @@ impl World {
 
     /// Checks the effects of a turn (event-loop iteration) before any of them is performed.
     pub(super) fn check_turn(&mut self, who: usize, effects: &[Effect]) -> Verdict {
+        if let Some(driver) = &self.nodes[who].driver {
+            s133_nothing_is_served_below_the_floor(driver.machine(), effects)?;
+        }
         for effect in effects {
             if let Effect::Persist(persist) = effect {
                 self.nodes[who].written.on_persist(persist);

@@ -113,7 +113,7 @@ impl CommittedLog {
             self.ledger.s66_rows_match(&batch)?;
             self.departed.on_rows(&batch);
             for row in &batch.tasks {
-                self.times.s64_task_times_match(&row.view, self.state.at(), self.state.level())?;
+                self.times.s64_task_times_match(&row.view, self.state.at())?;
             }
             self.audit_entries
                 .extend(batch.audit_entries.into_iter().map(|row| (row.number, row.entry)));

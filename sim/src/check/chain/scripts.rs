@@ -7,7 +7,7 @@ mod lifecycles;
 mod restores;
 
 use dtask_core::id::{IndexKey, InstanceId, NodeId, RecordRef, RunNumber, Serial, Slot};
-use dtask_core::member::{FeatureLevels, LEVEL_1, LEVEL_2, LEVEL_3};
+use dtask_core::member::FeatureLevels;
 use dtask_core::spec::{
     Misfire, Overlap, Profile, QuotasUpdate, Recurrence, RecurrenceRule, ScheduleDetails,
     SettingsUpdate,
@@ -22,7 +22,7 @@ use dtask_core::time::Timestamp;
 use super::replicas::s66_lookups_agree;
 use crate::check::{Verdict, Violation, hold};
 
-const LEVELS: FeatureLevels = FeatureLevels { min: LEVEL_1, max: LEVEL_3 };
+const LEVELS: FeatureLevels = FeatureLevels::SUPPORTED;
 const WORKER: InstanceId = InstanceId(1);
 const REGISTER: Command =
     Command::RegisterInstance { instance: WORKER, name: "w", lease_ms: 20_000 };
@@ -51,7 +51,7 @@ pub fn run(seed: u64, mut profile: Profile) -> Verdict {
 
 type Script = fn(&mut Bench) -> Verdict;
 
-/// A state at level 3 with one node and one worker.
+/// A state at the newest level with one node and one worker.
 struct Bench {
     state: State,
     /// The events of the latest entry.
@@ -66,11 +66,13 @@ impl Bench {
         let mut it = Self { state, changes: Changes::default(), profile: profile.clone() };
         let raise =
             |to| Command::RaiseLevel(RaiseLevel { to, release: "", members: vec![NodeId(1)] });
+        let first = it.state.level() + 1;
         script! { it,
-            0: [announce(1), REGISTER, raise(LEVEL_2)] => Applied::Refused(_),
-            0: [raise(LEVEL_3)] => Applied::Refused(_),
-            0: [raise(LEVEL_2)] => Applied::Done,
-            0: [raise(LEVEL_3)] => Applied::Done,
+            0: [announce(1), REGISTER, raise(first)] => Applied::Refused(_),
+            0: [raise(first + 1)] => Applied::Refused(_),
+        }
+        for to in first..=LEVELS.max {
+            script! { it, 0: [raise(to)] => Applied::Done, }
         }
         Ok(it)
     }

@@ -8,7 +8,6 @@ use std::sync::LazyLock;
 
 use dtask_core::id::{InstanceId, RunNumber, Slot, Token};
 use dtask_core::limits::{self, NOTE_BYTES_MAX, PAYLOAD_BYTES_MAX, REQUEST_ID_BYTES_MAX};
-use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::{AttemptOutcome, Rate};
 use dtask_core::state::Command::*;
 use dtask_core::state::Refusal::*;
@@ -69,7 +68,7 @@ impl<'a> Accepted<'a, '_> {
     pub(super) fn before(&self) -> Variants<'a> {
         let Self { command, state, at, loads_task, is_thorough, .. } = *self;
         let (long, huge) = (text(NAME_BYTES_MAX + 1), text(PAYLOAD_BYTES_MAX + 1).as_bytes());
-        let (level, mut out) = (state.level(), Variants::new());
+        let mut out = Variants::new();
         vary! { out, command,
             Open(state::Open { target, .. }) | Fire(state::Fire { target, .. }) | Begin { target, .. }
             | Backfill(state::Backfill { target, .. }) | Cancel { target, .. } | Delete { target, .. }
@@ -81,8 +80,6 @@ impl<'a> Accepted<'a, '_> {
             Create(it) => it.priority = 10 => no(Malformed);
             Create(it) => it.profile = u16::MAX => no(Malformed);
             Create(it) if is_thorough => it.payload = huge => no(Malformed);
-            Create(it) if level < LEVEL_2 => it.trace = "#" => no(Malformed);
-            Create(it) if level < LEVEL_2 => it.absent_as_of = Some(0) => no(Malformed);
             Update(it) => it.name = long => no(Malformed);
             Update(it) => it.priority = 10 => no(Malformed);
             Update(it) if is_thorough => it.payload = huge => no(Malformed);
@@ -147,8 +144,6 @@ impl<'a> Accepted<'a, '_> {
             loads_task => it.priority = 10 => no(Malformed);
             loads_task => it.name = long => no(Malformed);
             loads_task && is_thorough => it.payload = huge => no(Malformed);
-            level < LEVEL_2 => it.trace = "#" => no(Malformed);
-            level < LEVEL_3 => it.progress.phase = Some(at) => no(Malformed);
         }
         if let Fire(state::Fire { is_backfill: false, target, revision, fire_time, .. }) = *command
         {
@@ -161,7 +156,6 @@ impl<'a> Accepted<'a, '_> {
                 (revision, later, due, DONE),
             ];
             out.extend(moves.map(|(revision, from, to, answer)| {
-                let answer = if level < LEVEL_2 { no(Malformed) } else { answer };
                 let position = position.clone();
                 (Reschedule(state::Reschedule { target, revision, from, to, position }), answer)
             }));

@@ -2,10 +2,9 @@
 
 use dtask_core::api::{BackfillRange, Event, ExpectedVersion, Mutation, Request};
 use dtask_core::grant::TokenGrant;
-use dtask_core::member::LEVEL_2;
 use dtask_core::spec::{NewTask, Profile, Schedule};
 use dtask_core::state::{
-    Backfill, Command, Create, LimitsPatch, MissedFires, RequestId, Rerun, SendEvent, Start, Update,
+    Backfill, Command, Create, MissedFires, RequestId, Rerun, SendEvent, Start, Update,
 };
 use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
@@ -50,27 +49,20 @@ pub(super) struct Spec<'a> {
 }
 
 /// The intents that a request can put into the log, each with its position in the batch.
-pub(super) fn intents_of_request(request: &Request, level: u32) -> Vec<(usize, Intent<'_>)> {
+pub(super) fn intents_of_request(request: &Request) -> Vec<(usize, Intent<'_>)> {
     fn key(request: &Option<Box<str>>, is_resend: bool) -> IdempotencyKey<'_> {
         request.as_deref().map(|request| (request, is_resend))
     }
     let intent = match request {
         Request::Submit(tasks) | Request::Resubmit(tasks) => {
             let is_resend = matches!(request, Request::Resubmit(_));
-            let mut intents = Vec::new();
-            for (position, task) in tasks.iter().enumerate() {
-                let trace = task.trace.as_stored();
-                // Level 1 drops the trace context, and the level can rise while the submit waits.
-                let dropped = (level < LEVEL_2 && !trace.is_empty()).then_some("");
-                let submit = |trace| Intent::Submit {
-                    spec: Spec::of_task(task),
-                    recalled: format!("{:?} {:?}", task.archived_upstreams, task.absent_as_of),
-                    trace,
-                    is_resend,
-                };
-                intents.extend(dropped.into_iter().chain([trace]).map(|it| (position, submit(it))));
-            }
-            return intents;
+            let submits = tasks.iter().map(|task| Intent::Submit {
+                spec: Spec::of_task(task),
+                recalled: format!("{:?} {:?}", task.archived_upstreams, task.absent_as_of),
+                trace: task.trace.as_stored(),
+                is_resend,
+            });
+            return submits.enumerate().collect();
         }
         Request::Mutate(Mutation::Update {
             task,
@@ -136,7 +128,7 @@ pub(super) fn intents_of_request(request: &Request, level: u32) -> Vec<(usize, I
         }
         Request::Mutate(Mutation::SkipAhead) => Intent::SkipAhead,
         Request::Mutate(Mutation::SetQueueLimits { queue, new }) => {
-            Intent::Limit { queue, limits: limits_text(new) }
+            Intent::Limit { queue, limits: format!("{new:?}") }
         }
         Request::Mutate(Mutation::SetTokenGrant { name, pass }) => grant(name, pass.as_deref()),
         Request::Mutate(Mutation::UpdateSettings(update)) => {
@@ -281,7 +273,7 @@ pub(super) fn intents_of_command<'a>(
         Command::Claim { request, content } => vec![Intent::Claim { request, content: *content }],
         Command::Erase { id, serial } => vec![Intent::Erase { id, serial: serial.0 }],
         Command::SkipAhead => vec![Intent::SkipAhead],
-        Command::Limit { queue, new } => vec![Intent::Limit { queue, limits: limits_text(new) }],
+        Command::Limit { queue, new } => vec![Intent::Limit { queue, limits: format!("{new:?}") }],
         Command::SetGrant { name, grant: pass } => vec![grant(name, pass.as_deref())],
         Command::Settings(update) => vec![Intent::Settings(format!("{update:?}"))],
         Command::SetCalendar(change) => vec![Intent::Calendar(format!("{change:?}"))],
@@ -351,9 +343,4 @@ impl<'a> Spec<'a> {
         };
         Self { id, name, payload_hash: xxh3_64(payload), priority, at, recurrence, profile }
     }
-}
-
-/// Below level 3, the leader drops resets of the limits that cannot be set yet.
-fn limits_text(new: &LimitsPatch) -> String {
-    format!("{:?}", if new.needs_level_3() { *new } else { new.below_level_3() })
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dtask_core::member::LEVEL_4;
 use dtask_core::state::{Command, State, WaitEvent};
 use dtask_core::time::Timestamp;
 
@@ -37,11 +36,11 @@ pub(super) fn s81_late_leader_is_recorded(
     });
     hold!(
         "S81",
-        !(is_whole && takes_over && state.level() >= LEVEL_4) || recorded.is_some(),
+        !(is_whole && takes_over) || recorded.is_some(),
         "a new leader does not show that it records backlogs: {:?}",
         plan.commands
     );
-    if !is_whole || state.level() < LEVEL_4 || previous == Timestamp::default() {
+    if !is_whole || previous == Timestamp::default() {
         return Ok(());
     }
     let fires = plan.commands.iter().filter_map(|command| match command {

@@ -10,6 +10,7 @@ use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::frame::{Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId};
 use dtask_core::leader::workers::sessions::Sessions;
+use dtask_core::member::LEVEL_FLOOR;
 use dtask_core::node::{Input, Node};
 use dtask_core::spec::WorkerRequirements;
 use dtask_core::state::State;
@@ -83,6 +84,8 @@ impl Session {
 impl SessionModel {
     pub(super) fn on_input(&mut self, now: Instant, node: &Node, input: &Input) {
         match input {
+            // P15.4: the node refuses the worker, even if it begins to serve later in this turn.
+            Input::Worker { .. } if node.state().level() < LEVEL_FLOOR => return,
             Input::Worker { session, frame: WorkerFrame::Hello(hello) } => {
                 self.open.retain(|_, older| older.hello.instance != hello.instance);
                 self.gone.remove(&hello.instance);

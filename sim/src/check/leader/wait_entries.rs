@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dtask_core::id::InstanceId;
 use dtask_core::id::{RecordRef, Serial};
-use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::spec::workflows::steps;
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{
@@ -85,13 +84,13 @@ impl QuietLines {
     }
 
     pub(super) fn s81_lasting_reasons_are_recorded(&mut self, facts: &Facts<'_>) -> Verdict {
-        let (now, level) = (facts.now.mono, facts.state.level());
+        let now = facts.now.mono;
         // P9.7: the leader ends all reasons in a new database, and then records them again.
         if std::mem::replace(&mut self.epoch, facts.state.history_epoch()) != self.epoch {
             self.disturbed_at = now;
         }
         let classes = facts.state.ready_class_ids().take(LINES_MAX + 1).count();
-        if now.since(self.disturbed_at) < 2 * DELAY_MAX || level < LEVEL_2 || classes > LINES_MAX {
+        if now.since(self.disturbed_at) < 2 * DELAY_MAX || classes > LINES_MAX {
             self.reasons = None;
             return Ok(());
         }
@@ -106,8 +105,7 @@ impl QuietLines {
         }
         let recorded: BTreeMap<_, _> = facts.ledger.line_reasons().collect();
         for line in reasons.keys().map(|line| &**line).chain(recorded.keys().copied()) {
-            let is_detailed = level >= LEVEL_3
-                && classes <= RIVALS_MAX
+            let is_detailed = classes <= RIVALS_MAX
                 && self.entries.get(line).is_none_or(|count| *count < ADDITIONS_BURST);
             let (expected, found) = (reasons.get(line), recorded.get(line).copied());
             let is_same = match is_detailed {
@@ -129,9 +127,8 @@ impl<'a> Facts<'a> {
             Some((line_name(line.queue, line.kind, line.needs), reason))
         });
         let mut reasons: Reasons = named.collect();
-        let (ledger, has_key_lines) = (self.ledger, self.state.level() >= LEVEL_3);
-        let keyed =
-            ledger.unfinished().filter(|(_, run)| has_key_lines && !run.profile.key.is_empty());
+        let ledger = self.ledger;
+        let keyed = ledger.unfinished().filter(|(_, run)| !run.profile.key.is_empty());
         for (serial, run) in keyed {
             let (queue, key) = (&run.profile.queue, &run.profile.key);
             let name = key_line_name(queue, key);
@@ -159,9 +156,7 @@ impl<'a> Facts<'a> {
     /// The reason of a key that has room, if its rate or its order keeps this run waiting.
     fn paced_key(&self, run: &LedgerRecord) -> Option<LineReason> {
         let (ledger, state) = (self.ledger, self.state);
-        state
-            .key_waiter(run.slot)
-            .filter(|_| state.level() >= LEVEL_4 && !ledger.is_key_full(run))?;
+        state.key_waiter(run.slot).filter(|_| !ledger.is_key_full(run))?;
         let same_key = ledger.unfinished().filter(|(_, it)| {
             (&it.profile.queue, &it.profile.key) == (&run.profile.queue, &run.profile.key)
         });

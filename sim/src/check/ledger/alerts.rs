@@ -6,9 +6,7 @@ use std::time::Duration;
 use dtask_core::api::FailingType;
 
 use dtask_core::limits;
-use dtask_core::member::{LEVEL_2, LEVEL_3};
-use dtask_core::spec::conditions::KEEP_FOREVER;
-use dtask_core::spec::{Hooks, NotifyEvent, Overlap, Profile};
+use dtask_core::spec::{NotifyEvent, Overlap};
 use dtask_core::state::Fire;
 use dtask_core::time::Timestamp;
 
@@ -104,19 +102,11 @@ impl Results {
     }
 }
 
-pub(super) fn needs_level_3(profile: &Profile) -> bool {
-    let own = profile.conditions();
-    own.unique.is_some()
-        || own.hooks != Hooks::NONE
-        || own.lost_retries.is_some()
-        || own.needs.durable
-}
-
 impl Ledger {
     /// Classifies a fire time before its run is added. `None` if it affects no streak.
     pub(super) fn classify_skip(&self, fire: &Fire<'_>) -> Option<FireSkip> {
         let (task, missed) = (fire.target.serial.0, fire.skip == Some("misfire"));
-        if self.level < LEVEL_2 || !missed && fire.skip.is_some() {
+        if !missed && fire.skip.is_some() {
             return None;
         }
         let replaces =
@@ -166,27 +156,6 @@ impl Ledger {
         if let Some(url) = url.filter(|_| notified.insert((task, event))) {
             self.expect_notification(task, number, event, url, defaults.is_some());
         }
-    }
-
-    /// S24: no task uses a feature that a node at the cluster's level cannot decode.
-    pub(super) fn s24_task_fits_the_level(&self, serial: u64) -> Verdict {
-        if let Some(task) = self.record(serial).filter(|_| self.level < LEVEL_3) {
-            let is_new = self.profiles(&task.profile, task.payload_hash).any(needs_level_3);
-            hold!("S24", !is_new, "{} uses a level 3 feature at level {}", task.id, self.level);
-        }
-        if let Some(task) = self.record(serial).filter(|_| self.level < LEVEL_2) {
-            let conditions = task.profile.conditions();
-            let is_new_url = |(event, url): &(NotifyEvent, Box<str>)| {
-                matches!(event, NotifyEvent::Missed | NotifyEvent::Overlap)
-                    || url.starts_with("secret:")
-            };
-            let is_new = conditions.notify.iter().any(is_new_url)
-                || conditions.no_default_notify
-                || conditions.retain_ms == Some(KEEP_FOREVER)
-                || !task.trace.is_empty();
-            hold!("S24", !is_new, "{} uses a level 2 feature at level 1", task.id);
-        }
-        Ok(())
     }
 
     /// Forgets the finished runs that S46 counts.

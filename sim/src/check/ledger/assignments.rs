@@ -2,7 +2,6 @@
 //! metrics record about it (S62).
 
 use dtask_core::frame::Assignment;
-use dtask_core::member::{LEVEL_2, LEVEL_4};
 use dtask_core::spec::RecurrenceRule;
 use dtask_core::state::view::RunCause;
 use dtask_core::state::{AttemptEvent, AttemptSample};
@@ -64,13 +63,7 @@ impl Ledger {
             stores_error_class,
         } = given;
         let Some(known) = self.attempt(*token) else { return Ok(()) };
-        let levels = [known.level, self.level].map(|level| level >= LEVEL_4);
-        crate::check::hold!(
-            "S130",
-            levels.contains(stores_error_class),
-            "{given:?} at level {}",
-            self.level
-        );
+        crate::check::hold!("S130", *stores_error_class, "{given:?} turns error classes off");
         let run = &self.records[&known.serial];
         let Some((revision, expected_payload)) = run.began else { return Ok(()) };
         let payload_hash = xxh3_64(payload);
@@ -86,9 +79,6 @@ impl Ledger {
         let outer = &self.records[&outer_serial];
         let task = &self.records[&self.task_of(known.serial)];
         let outer_task = &self.records[&self.task_of(outer_serial)];
-        // A step has its own fire time at level 1, and the level can rise before it is sent.
-        let has_own_time = known.level < LEVEL_2 && *scheduled_for == run.visible.scheduled_for;
-        let timed = if has_own_time { run } else { outer };
         let (number, step) = (number.0, &**step);
         let (queue, trace) = (given.queue_name(), trace.as_stored());
         hold_fields!(
@@ -97,7 +87,7 @@ impl Ledger {
             task_id == &run.id,
             number == run.run_number(),
             attempt == &known.number,
-            scheduled_for == &timed.visible.scheduled_for,
+            scheduled_for == &outer.visible.scheduled_for,
             moved_from == &outer.visible.moved_from,
             step == run.flow.workflow.and_then(|_| run.id.rsplit('~').next()).unwrap_or(""),
             queue == local_name(&run.id, &run.profile.queue),

@@ -1,7 +1,6 @@
 //! Checks the start and end of attempts, and the waits between them (S11 to S14).
 
 use dtask_core::id::{InstanceId, RecordRef, Token};
-use dtask_core::member::LEVEL_4;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::{Applied, Close};
 use xxhash_rust::xxh3::xxh3_64;
@@ -76,7 +75,6 @@ impl Ledger {
             opened_at: entry.at,
             outcome: None,
             number: record.visible.attempts,
-            level: self.level,
             stop: None,
             writes: 0,
             result: None,
@@ -181,7 +179,7 @@ impl Ledger {
             record.due_by = entry.at.plus_micros(most);
             let backoff = (entry.at, record.not_before..=record.due_by);
             self.suspend(serial, close);
-            let has_backoff = self.level >= LEVEL_4 && !self.records[&serial].was_suspended();
+            let has_backoff = !self.records[&serial].was_suspended();
             let result = self.attempts.get_mut(&token).and_then(|it| it.result.as_mut());
             if let Some(result) = result.filter(|_| has_backoff) {
                 result.backoff = Some(backoff);

@@ -4,7 +4,6 @@
 use std::iter::successors;
 
 use dtask_core::limits::{FIRE_ALL_MAX, FIRE_ON_TIME_MS};
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::calendars::{Calendars, Position};
 use dtask_core::spec::{Misfire, Recurrence};
 use dtask_core::state::{Applied, AuditAction, Fire, Reschedule, ResumePoint, SkippedFires};
@@ -38,12 +37,6 @@ impl Ledger {
         self.record(serial)?.recurrence().filter(|it| it.details.calendar.is_some()).cloned()
     }
 
-    /// `all` without what level 4 adds, if a command that may be from level 3 lacks that.
-    fn as_planned(&self, all: Occurrences, claim: &Position) -> Occurrences {
-        let is_older = self.had_calendars_at_level_3 && !claim.needs_level_4();
-        if is_older { all.without_shared() } else { all }
-    }
-
     /// S127 and S128 for a schedule that continues with `new`. The ledger still has its old rule.
     pub(super) fn place_occurrences(
         &mut self,
@@ -53,8 +46,6 @@ impl Ledger {
     ) -> Verdict {
         let (old, plan) =
             (self.recurrence_of(serial), self.plans.remove(&serial).unwrap_or_default());
-        let has_level = self.level >= LEVEL_3 || new.details.calendar.is_none();
-        hold!("S24", has_level, "{id} names calendars at level {}", self.level);
         hold!("S128", !self.lacks_calendar(new), "{id} names a missing calendar: {new:?}");
         let is_revived = matches!(placement, Placement::Revive);
         let now = self.at.plus_micros(is_revived.into());
@@ -81,9 +72,7 @@ impl Ledger {
             let (rule, edit) = (moving_rule(new, calendars)?, Some(edit));
             let edit = edit.filter(|_| matches!(placement, Placement::Edit(_)));
             let placed = before.s127_plan_omits_and_repeats_nothing(&rule, claim, now, edit)?;
-            if !self.had_calendars_at_level_3 {
-                before.s127_start_is_marked(&rule, claim, now)?;
-            }
+            before.s127_start_is_marked(&rule, claim, now)?;
             placed.s127_position_matches(&rule, claim, next).map(|()| Some(placed))
         };
         let placed = first_success(self.calendars.recent().map(place)).map_err(about(id, new))?;
@@ -102,7 +91,6 @@ impl Ledger {
             let mut after = before.replanned(&rule, self.at, Some(self.at));
             self.s132_skip_knows_its_original_time(point.skipped, &after, &rule)?;
             after.s127_skip_is_counted(&rule, self.at, point.skipped.also_missed)?;
-            let after = self.as_planned(after, &point.position);
             after.s127_position_matches(&rule, &point.position, point.next).map(|()| after)
         };
         let skip = &skip;
@@ -172,7 +160,6 @@ impl Ledger {
         for at in expected.fire_times(&rule).skip(1).take(fire.also_missed as usize) {
             current.consume(&rule, at);
         }
-        let current = self.as_planned(current, &step.position);
         current
             .s127_position_matches(&rule, &step.position, fire.next)
             .map_err(about(&id, &own))?;
@@ -189,8 +176,7 @@ impl Ledger {
     ) -> Verdict {
         let distance = |it: &&Timestamp| (it.since(time).max(time.since(**it)), **it);
         let expected = all.iter().min_by_key(distance).copied().filter(|it| *it != time);
-        let is_older = self.had_calendars_at_level_3 && claim.is_none();
-        hold!("S132", is_older || claim == expected, "{time} is for {all:?}, not for {claim:?}");
+        hold!("S132", claim == expected, "{time} is for {all:?}, not for {claim:?}");
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use dtask_core::api::{Trouble, TroubleCause, TroubleKind};
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::Recurrence;
 use dtask_core::spec::calendars::{Calendar, Calendars, StoredCalendar};
 use dtask_core::state::{Applied, CalendarUse, Refusal, SetCalendar};
@@ -62,8 +61,6 @@ impl Ledger {
         answer: Applied,
     ) -> Verdict {
         let SetCalendar { name, calendar, revision } = change;
-        hold!("S24", self.level >= LEVEL_3, "calendar {name} changes at level {}", self.level);
-        self.had_calendars_at_level_3 |= self.level == LEVEL_3;
         let held = self.calendars.current().get(name);
         let current = held.map_or(0, |it| it.revision);
         let expected = if held.map(|it| &it.calendar) == calendar.as_ref() {

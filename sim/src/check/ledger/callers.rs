@@ -3,7 +3,6 @@
 
 use dtask_core::grant::{BulkAction, Role, TokenGrants};
 use dtask_core::id::RecordRef;
-use dtask_core::member::LEVEL_2;
 use dtask_core::spec::workflows::steps;
 use dtask_core::spec::{Profile, Recurrence};
 use dtask_core::state::{
@@ -107,7 +106,7 @@ impl Ledger {
             self.callers.audit.extend(audit);
         }
         if let (Command::SetGrant { name, grant }, Applied::Done) = (command, answer) {
-            self.set_grant(name, grant.as_deref())?;
+            self.set_grant(name, grant.as_deref());
         }
         Ok(is_forbidden)
     }
@@ -218,10 +217,9 @@ impl Ledger {
         })
     }
 
-    /// From level 2, only changes of one-off tasks need a caller, unless they begin or end a wait.
+    /// Only changes of one-off tasks need a caller, unless they begin or end a wait.
     fn is_audited_without_caller(&self, command: &Command<'_>) -> bool {
         let serial = match command {
-            _ if self.level < LEVEL_2 => return false,
             Command::Trigger { target, rerun }
                 if rerun.kind == RerunKind::Trigger
                     && self.record(target.serial.0).is_some_and(|task| task.done.is_none()) =>
@@ -259,12 +257,12 @@ impl Ledger {
     /// Expects the audit entry of something that the cluster did to a task by itself.
     pub(super) fn expect_automatic_action(&mut self, serial: u64, action: AuditAction, note: &str) {
         let entry = AuditEntry::new(self.at, "-", action, &self.id_of(serial), note);
-        self.callers.audit.extend((self.level >= LEVEL_2).then_some(entry));
+        self.callers.audit.push(entry);
     }
 
     /// The fields of a schedule that its audit entries record.
     fn schedule_fields(&self, serial: u64) -> Option<ScheduleFields> {
-        let task = self.record(serial).filter(|_| self.level >= LEVEL_2)?;
+        let task = self.record(serial)?;
         let recurrence = task.recurrence()?;
         Some(fields((serial, task.revision), &task.profile, task.priority, recurrence))
     }
@@ -309,7 +307,6 @@ impl Ledger {
                     ));
                 }
                 let detail = match is_same {
-                    _ if self.level < LEVEL_2 => String::new(),
                     true => "no change".into(),
                     false => match audit_details::of_update(task, update, &profile) {
                         changes if changes.is_empty() => format!("revision {}", task.revision + 1),
@@ -361,9 +358,8 @@ impl Ledger {
                 ((AuditAction::ResumeCluster, AUDIT_SKIPPED_AHEAD.into()), Box::default())
             }
             Command::Limit { queue, new } => {
-                let detail =
-                    (self.level >= LEVEL_2).then(|| self.audit_detail_of_limits(queue, new));
-                ((AuditAction::LimitQueue, detail.unwrap_or_default()), (*queue).into())
+                let detail = self.audit_detail_of_limits(queue, new);
+                ((AuditAction::LimitQueue, detail), (*queue).into())
             }
             Command::SendEvent(event) => {
                 ((AuditAction::SendEvent, event.name.into()), id(&event.target))

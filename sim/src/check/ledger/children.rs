@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dtask_core::id::Token;
 use dtask_core::limits::ERROR_BYTES_MAX;
-use dtask_core::member::LEVEL_4;
 use dtask_core::spec::durable::child;
 use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
 use dtask_core::spec::workflows::steps::StepTask;
@@ -43,8 +42,6 @@ pub(super) struct Family {
     pub(super) failed: String,
     /// The outcome of a run that is ending, and since when it has had it.
     ending: Option<(FinalStatus, Timestamp)>,
-    /// When the ending began, if that was at level 3.
-    pub(super) level_3_ending: Option<Timestamp>,
     /// The hash of the payload that a queued retry has kept through an edit.
     pub(super) kept_payload: Option<u64>,
     /// The first of the runs whose entries this one reuses.
@@ -168,7 +165,7 @@ impl Ledger {
         let task = task.and_then(|(_, task)| child::read(task, "").ok());
         let root = &self.records[&self.ancestor(run)];
         let task = task.map(|mut it| {
-            it.profile = super::escalations::with_inherited_urls(it.profile, root, self.level);
+            it.profile = super::escalations::with_inherited_urls(it.profile, root);
             it
         });
         let Some(serial) = task.and_then(|task| self.add_relative(run, name, "undo", task)) else {
@@ -197,7 +194,7 @@ impl Ledger {
             (TaskStatus::Failed, _) => (EntryState::Failed, failure()),
             _ => (EntryState::Cancelled, failure()),
         };
-        let (class, level) = (self.error_class_of(task).unwrap_or_default(), self.level);
+        let class = self.error_class_of(task).unwrap_or_default();
         let family = self.family(run);
         if family.compensation.take().is_none() {
             self.expire_due_waits(run);
@@ -209,7 +206,7 @@ impl Ledger {
             );
         }
         let is_failure = state != EntryState::Succeeded;
-        let shown = if level >= LEVEL_4 { name.replace(';', "%3B") } else { name.to_string() };
+        let shown = name.replace(';', "%3B");
         match family.failed.len() {
             _ if !is_failure => {}
             0 => family.failed += &shown,
@@ -239,13 +236,12 @@ impl Ledger {
         let end = if is_success && run.cancelled { FinalStatus::Cancelled } else { end };
         self.records.entry(serial).and_modify(|run| {
             run.flow.family.ending = Some((end, at));
-            run.flow.family.level_3_ending = (self.level < LEVEL_4).then_some(at);
             run.flow.outcome.result.take_if(|_| end != FinalStatus::Succeeded);
             run.flow.journal.on_ending();
             (run.not_before, run.due_by) = (run.not_before.min(at), run.due_by.min(at));
         });
         let run = &self.records[&serial];
-        if self.level >= LEVEL_4 && (run.began.is_none() || self.is_set_aside(run)) {
+        if run.began.is_none() || self.is_set_aside(run) {
             self.release_waiting_runs(self.task_of(serial), at);
         }
         self.alerts.on_ending();

@@ -100,7 +100,7 @@ impl Ledger {
         if let Some(record) = self.records.get_mut(&serial) {
             (record.spec_hash, record.payload_hash) = (said, xxh3_64(create.payload));
             record.priority = create.priority;
-            record.resent_at_level = create.is_resend.then_some(self.level);
+            record.is_from_resend = create.is_resend;
             record.trace = create.trace.into();
             record.visible.name = create.name.into();
             if let Start::At(at) = create.start {
@@ -113,7 +113,6 @@ impl Ledger {
         self.distrust_recalled(serial, &create.archived_upstreams);
         self.close_if_over(serial, entry.at);
         self.apply_debounce(serial, entry.at);
-        self.s24_task_fits_the_level(serial)?;
         if let Some(token) = opened {
             let instance = create.open.unwrap_or_default();
             self.open(entry, task, token, instance)?;
@@ -165,7 +164,7 @@ impl Ledger {
             deleted: false,
             spec_hash: 0,
             payload_hash: 0,
-            resent_at_level: None,
+            is_from_resend: false,
             keeps_phase: false,
             trace: Box::default(),
             revision: 1,

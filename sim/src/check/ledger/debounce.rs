@@ -1,7 +1,6 @@
 //! Models debounce (S35): which task of a burst with one concurrency key runs, and by when, and
 //! that none runs after a newer one (S49). It scans all unfinished tasks instead of keeping an index.
 
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::{Debounce, Overlap};
 use dtask_core::time::Timestamp;
 
@@ -60,7 +59,7 @@ impl Ledger {
     /// S49: a debounced task starts only while no other one of its key runs. The older ones with
     /// its policy are skipped, unless a client has asked for their first attempt.
     pub(super) fn s49_newest_task_runs_last(&mut self, serial: u64) -> Verdict {
-        let Some(new) = self.record(serial).filter(|_| self.level >= LEVEL_3) else {
+        let Some(new) = self.record(serial) else {
             return Ok(());
         };
         hold!(
@@ -80,13 +79,13 @@ impl Ledger {
         Ok(())
     }
 
-    /// Whether a debounced task with the run's concurrency key is running, at level 3.
+    /// Whether a debounced task with the run's concurrency key is running.
     pub(super) fn is_key_taken_by_debounce(&self, run: &LedgerRecord) -> bool {
         let (queue, key) = (&*run.profile.queue, &*run.profile.key);
         let holds = |(_, task): (u64, &LedgerRecord)| {
             task.open.is_some() && task.burst_name().is_some_and(|it| (it.0, it.1) == (queue, key))
         };
-        self.level >= LEVEL_3 && self.open_with_key(run) > 0 && self.unfinished().any(holds)
+        self.open_with_key(run) > 0 && self.unfinished().any(holds)
     }
 
     fn skip(&mut self, serial: u64, at: Timestamp) {

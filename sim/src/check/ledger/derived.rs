@@ -24,7 +24,7 @@ pub(super) struct Notification {
     payload_prefix: String,
     /// The path of its link below the web UI's URL.
     link_path: String,
-    /// The fields that name its task's type and queue, from level 3.
+    /// The fields that name its task's type and queue.
     labels: String,
 }
 
@@ -91,9 +91,7 @@ impl Ledger {
         let mut notification = Notification::for_cluster(url, event.name(), &fields, &link_path);
         let retain_ms = own.conditions().retain_ms;
         notification.profile.conditions = Conditions { retain_ms, ..Conditions::default() }.boxed();
-        if self.level_3_since.is_some_and(|since| since < self.at) {
-            notification.labels = format!(r#","type":"{}","queue":"{}","#, own.kind, own.queue);
-        }
+        notification.labels = format!(r#","type":"{}","queue":"{}","#, own.kind, own.queue);
         if is_default {
             notification.name = format!("{id}~{}", event.name());
         } else {

@@ -1,7 +1,6 @@
 //! Models the optional settings of a schedule: `max_runs`, `every_from: finish`, jitter and
 //! `pause_after_failures` (S15, S34).
 
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::NotifyEvent;
 use dtask_core::spec::{Recurrence, RecurrenceRule};
 use dtask_core::state::AuditAction;
@@ -85,15 +84,13 @@ impl Ledger {
         }
     }
 
-    /// S66: from level 3 on, a schedule shows its count toward `max_runs`, and an interval that has
-    /// stopped firing shows a time on its grid.
+    /// S66: a schedule shows its count toward `max_runs`, and an interval that has stopped
+    /// firing shows a time on its grid.
     pub(super) fn s66_progress_matches(&self, task: &LedgerRecord, view: &TaskView) -> Verdict {
         let shown = &view.progress;
-        // A history row stays as it was written.
-        let is_old_row = shown.is_empty() && Some(view.updated_at) <= self.level_3_since;
         let is_right = match &task.kind {
             RecordKind::Recurring { recurrence, timetable, next, counted, .. } => {
-                let counts = self.level >= LEVEL_3 && recurrence.details.max_runs.is_some();
+                let counts = recurrence.details.max_runs.is_some();
                 let has_phase = task.keeps_phase && next.is_none() && recurrence.needs_phase();
                 shown.counted_runs == counts.then_some(*counted)
                     && timetable.as_ref().is_none_or(|grid| {
@@ -104,13 +101,7 @@ impl Ledger {
                 shown.is_empty()
             }
         };
-        hold!(
-            "S66",
-            is_right || is_old_row,
-            "{} has {shown:?}, but the log gives {:?}",
-            task.id,
-            task.kind
-        );
+        hold!("S66", is_right, "{} has {shown:?}, but the log gives {:?}", task.id, task.kind);
         Ok(())
     }
 

@@ -55,7 +55,6 @@ impl Ledger {
             }
         }
         self.replace_spec(serial, spec_hash, update, &profile);
-        self.s24_task_fits_the_level(serial)?;
         self.close_if_over(serial, entry.at);
         Ok(meaning)
     }
@@ -191,9 +190,7 @@ impl Ledger {
     ) {
         let runs = self.unfinished_runs(serial);
         let old = self.records.get(&serial).map(|task| task.payload_hash);
-        let old = old.filter(|old| {
-            self.level >= dtask_core::member::LEVEL_4 && *old != xxh3_64(update.payload)
-        });
+        let old = old.filter(|old| *old != xxh3_64(update.payload));
         if let Some(task) = self.records.get_mut(&serial) {
             let before = (task.spec_hash, task.profile.clone());
             task.former_specs.push(before);

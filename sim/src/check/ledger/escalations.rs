@@ -1,8 +1,7 @@
-//! Models how the failure of a hook or a compensation reaches an operator from level 4: its
-//! notifications (S40, S48) and the list of failed compensations (S46).
+//! Models how the failure of a hook or a compensation reaches an operator: its notifications
+//! (S40, S48) and the list of failed compensations (S46).
 
 use dtask_core::api::{Trouble, TroubleKind};
-use dtask_core::member::LEVEL_4;
 use dtask_core::spec::{NotifyEvent, Profile};
 
 use super::access::namespace;
@@ -15,10 +14,10 @@ const EVENTS: [NotifyEvent; 2] = [NotifyEvent::Failure, NotifyEvent::Recovered];
 const KEPT_MAX: usize = 1_000;
 const LISTED_MAX: usize = 20;
 
-/// The profile of a hook or a compensation that descends from `root`, if it is created at `level`.
-pub(super) fn with_inherited_urls(task: Profile, root: &LedgerRecord, level: u32) -> Profile {
+/// The profile of a hook or a compensation that descends from `root`.
+pub(super) fn with_inherited_urls(task: Profile, root: &LedgerRecord) -> Profile {
     let (mut own, root) = (task.conditions().clone(), root.profile.conditions());
-    if level < LEVEL_4 || own.no_default_notify {
+    if own.no_default_notify {
         return task;
     }
     (own.notify, own.no_default_notify) = (root.notify.clone(), root.no_default_notify);
@@ -28,7 +27,7 @@ pub(super) fn with_inherited_urls(task: Profile, root: &LedgerRecord, level: u32
 
 impl Ledger {
     pub(super) fn escalates(&self, id: &str) -> bool {
-        self.level >= LEVEL_4 && (is_hook(id) || id.contains("~undo."))
+        is_hook(id) || id.contains("~undo.")
     }
 
     /// Expects the default notification that a hook or a compensation sends beside its own.
@@ -45,7 +44,7 @@ impl Ledger {
     }
 
     pub(super) fn keeps_next_compensation(&self) -> bool {
-        self.level >= LEVEL_4 && self.failed_compensations.len() < KEPT_MAX
+        self.failed_compensations.len() < KEPT_MAX
     }
 
     /// Updates the failed compensations for a run that has just finished.

@@ -2,7 +2,6 @@
 
 use dtask_core::id::RecordRef;
 use dtask_core::limits;
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::{Profile, ReasonCode};
 use dtask_core::state::view::RunCause;
 use dtask_core::state::{Applied, Fire, SkippedFires};
@@ -182,7 +181,7 @@ impl Ledger {
                 *backfill = None;
             }
             if next.take().is_some() {
-                *keeps_phase = self.level >= LEVEL_3;
+                *keeps_phase = true;
             }
             *closing = Some(end);
         }

@@ -48,7 +48,7 @@ impl Ledger {
         }
         let of_task = self.records[&self.task_of(serial)].payload_hash;
         let payload = run.began.map(|it| it.1).or(run.own_payload()).unwrap_or(of_task);
-        let due = hooks_of(run, Some(serial), [payload, of_task], &self.run_view(run), self.level);
+        let due = hooks_of(run, Some(serial), [payload, of_task], &self.run_view(run));
         self.hooks.due.extend(due);
     }
 
@@ -58,7 +58,7 @@ impl Ledger {
         for (serial, number) in std::mem::take(&mut self.hooks.skipped_fires) {
             let task = &self.records[&serial];
             let run = &task.visible.closed_runs[&number];
-            self.hooks.due.extend(hooks_of(task, None, [task.payload_hash; 2], run, self.level));
+            self.hooks.due.extend(hooks_of(task, None, [task.payload_hash; 2], run));
         }
     }
 
@@ -184,7 +184,6 @@ fn hooks_of(
     source: Option<u64>,
     [payload, task_payload]: [u64; 2],
     run: &RunView,
-    level: u32,
 ) -> Vec<DueHook> {
     let (task, own) = (&record.profile, record.profile.conditions());
     let on_failure = own.hooks.on_failure.as_deref().filter(|_| run.status == TaskStatus::Failed);
@@ -205,7 +204,7 @@ fn hooks_of(
             about: task.about.clone(),
             conditions: Conditions { retain_ms: own.retain_ms, ..Conditions::default() }.boxed(),
         };
-        let profile = with_inherited_urls(profile, record, level);
+        let profile = with_inherited_urls(profile, record);
         let (name, spec) = (format!("{}~{field}", record.id), (task.clone(), payload));
         Some(DueHook { name, profile, source, spec, task_payload, run: run.clone() })
     };

@@ -2,7 +2,6 @@
 //! as a repeat.
 
 use dtask_core::limits;
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::Profile;
 use dtask_core::state::{Create, Start};
 use dtask_core::time::Timestamp;
@@ -65,10 +64,9 @@ impl Ledger {
         let long_ago = |record: &LedgerRecord| {
             record.done.is_some() && entry.at.since(record.done_at) >= limits::DEDUP_WINDOW
         };
-        // A first try that its resend overtook is recognized from level 3 on, and for 1 hour.
-        let is_recognized = record.resent_at_level.is_none_or(|level| {
-            level >= LEVEL_3 && entry.at.since(record.created_at()) < limits::DEDUP_WINDOW
-        });
+        // A first try that its resend overtook is recognized for 1 hour.
+        let is_recognized =
+            !record.is_from_resend || entry.at.since(record.created_at()) < limits::DEDUP_WINDOW;
         let is_late_original = !is_recognized
             && record.done.is_some()
             && !create.is_resend

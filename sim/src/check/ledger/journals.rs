@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::member::LEVEL_4;
 use dtask_core::spec::durable::child;
 use dtask_core::spec::durable::{
     EntryKind, EntryState, JournalEntry, JournalWrite, JournalWritten, Suspension,
@@ -48,7 +47,7 @@ pub(super) struct JournalModel {
     pub(super) key_run: Option<RunNumber>,
     /// The entry that names the started step.
     pub(super) started: Option<JournalEntry>,
-    /// The time of the latest write, from level 4.
+    /// The time of the latest write.
     written_at: Option<Timestamp>,
 }
 
@@ -190,7 +189,7 @@ impl Ledger {
             value = undo.as_ref().map_or("no undo", |(it, _)| it).to_owned().into();
             family.released.extend(undo);
         }
-        let is_first = self.level >= LEVEL_4 && !self.records[&run].has_entries();
+        let is_first = !self.records[&run].has_entries();
         let payload_hash = is_first.then(|| self.payload_hash_of(run) >> 1);
         let due = after_ms.map(|ms| self.at + Duration::from_millis(ms));
         let row = self.expect_row(run, token, action_of(state), (&name, Some(kind)));
@@ -307,7 +306,7 @@ impl Ledger {
         };
         attempt.writes = *sequence;
         let run = attempt.serial;
-        self.journal(run).written_at = (self.level >= LEVEL_4).then_some(self.at);
+        self.journal(run).written_at = Some(self.at);
         if self.track_started_step(run, changes, *token) {
             return Ok(LedgerEvent::Nothing);
         }

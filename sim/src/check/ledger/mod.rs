@@ -59,7 +59,6 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::id::{InstanceId, Token};
-use dtask_core::member::{LEVEL_1, LEVEL_3};
 use dtask_core::spec::StopReason;
 use dtask_core::state::command::entry::EntryRef;
 use dtask_core::state::view::PauseView;
@@ -91,12 +90,10 @@ pub struct Ledger {
     requests: BTreeMap<Box<str>, (RequestContent, Timestamp)>,
     /// An upper bound on the ids that have entered the deduplication table.
     ids_kept: u64,
-    /// The part of `ids_kept` from level 1, where all namespaces share one partition.
-    ids_kept_at_level_1: u64,
     /// The log continues from a backup, so any id may have been lost.
     is_restored: bool,
     ids_kept_by_partition: BTreeMap<(Box<str>, resends::IdKind), u64>,
-    /// The ids and keys that a marked resend was the first to use, from level 3 on.
+    /// The ids and keys that a marked resend was the first to use.
     resent: BTreeSet<Box<str>>,
     /// The capacity of the deduplication table.
     ids_max: u64,
@@ -148,12 +145,6 @@ pub struct Ledger {
     hooks: hooks::HooksModel,
     unique: unique::UniqueModel,
     defaults: settings::SettingsModel,
-    /// The feature level, which only `RaiseLevel` changes.
-    level: u32,
-    /// When the level rose to 3.
-    level_3_since: Option<Timestamp>,
-    /// A command for a schedule with calendars may have been planned at level 3.
-    had_calendars_at_level_3: bool,
     /// The time of the first entry.
     first_at: Timestamp,
     instances: BTreeMap<InstanceId, workers::RegisteredWorker>,
@@ -182,7 +173,7 @@ pub struct EntryContext<'a> {
 impl Ledger {
     /// An empty ledger for a cluster whose deduplication table holds `ids_max` ids (P8.2).
     pub fn with_dedup_capacity(ids_max: u64) -> Self {
-        Self { ids_max, level: LEVEL_1, ..Self::default() }
+        Self { ids_max, ..Self::default() }
     }
 
     /// Begins an entry. S16: replicated time never decreases.
@@ -315,13 +306,6 @@ impl Ledger {
             Command::RegisterInstance { .. } | Command::RetireInstance { .. } => {
                 self.update_instances(command, answer).map(|()| LedgerEvent::Nothing)
             }
-            Command::RaiseLevel(raise) if answer == Applied::Done => {
-                self.level = raise.to;
-                if raise.to == LEVEL_3 {
-                    self.level_3_since = Some(entry.at);
-                }
-                Ok(LedgerEvent::Nothing)
-            }
             Command::SetGrant { .. }
             | Command::HistoryStored { .. }
             | Command::SetAddresses { .. }
@@ -395,11 +379,6 @@ impl Ledger {
 
     pub fn records(&self) -> impl DoubleEndedIterator<Item = (u64, &LedgerRecord)> {
         self.records.iter().map(|(&serial, record)| (serial, record))
-    }
-
-    /// The cluster's feature level.
-    pub const fn level(&self) -> u32 {
-        self.level
     }
 
     /// The replicated time of the latest entry.

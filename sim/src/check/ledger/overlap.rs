@@ -43,21 +43,6 @@ impl Ledger {
         task.is_some_and(|task| self.overlapping_runs(task).any(|(_, other)| goes_on(other)))
     }
 
-    /// Whether a run has waited since another run began its ending (P19.7) at level 3, which does not
-    /// release it.
-    pub fn may_wait_for_ending(&self, run: &LedgerRecord) -> bool {
-        let is_ahead = |other: &LedgerRecord| {
-            other.flow.family.level_3_ending.is_some_and(|since| run.visible.created_at <= since)
-        };
-        let task = self.waits_within(run).filter(|_| run.ending().is_none());
-        task.is_some_and(|task| self.overlapping_runs(task).any(|(_, other)| is_ahead(other)))
-    }
-
-    /// Whether another run of its task can be the reason why a run is not queued.
-    pub(super) fn may_be_behind(&self, run: &LedgerRecord) -> bool {
-        self.has_rival(run) || self.may_wait_for_ending(run)
-    }
-
     /// Whether another run has begun or could begin. All waiting runs of a task get one answer.
     pub fn has_rival(&self, run: &LedgerRecord) -> bool {
         self.waits_for_previous_run(run) || self.competing_runs(run).len() > 1

@@ -80,10 +80,7 @@ impl Ledger {
     pub fn may_start(&self, run: &LedgerRecord) -> bool {
         // A run with a concurrency key can wait for others.
         let (queue, alone) = (&run.profile.queue, run.profile.key.is_empty());
-        let free = alone
-            && !self.is_held(run)
-            && !self.waits_for_previous_run(run)
-            && !self.may_wait_for_ending(run);
+        let free = alone && !self.is_held(run) && !self.waits_for_previous_run(run);
         // The simulator may have no worker that meets special needs.
         let needs = &run.profile.conditions().needs;
         let served = needs.require.is_empty()
@@ -101,7 +98,7 @@ impl Ledger {
             && run.not_before <= self.at
             && !self.is_held(run)
             && !self.waits_for_previous_run(run);
-        (free, free && run.due_by <= self.at && !self.may_be_behind(run))
+        (free, free && run.due_by <= self.at && !self.has_rival(run))
     }
 
     pub fn take_touched(&mut self) -> Touched {

@@ -88,13 +88,11 @@ impl Ledger {
                     let (own, ahead) = (run.run_number(), other.run_number());
                     own != ahead
                         && !other.beside
-                        && (other.open.is_some()
-                            || other.flow.family.level_3_ending.is_some()
-                            || !self.is_set_aside(other))
+                        && (other.open.is_some() || !self.is_set_aside(other))
                         && says(&own)
                         && says(&ahead)
                 };
-                self.may_be_behind(run)
+                self.has_rival(run)
                     && runs.iter().filter_map(|other| self.record(*other)).any(is_ahead)
             }
             WaitCode::KeyLimit => {

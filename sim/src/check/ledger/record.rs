@@ -23,8 +23,6 @@ pub struct LedgerAttempt {
     pub outcome: Option<AttemptOutcome>,
     /// Its number within its run, from 1.
     pub(super) number: u16,
-    /// The feature level at which it opened.
-    pub(super) level: u32,
     pub(super) stop: Option<StopReason>,
     /// The number of its committed journal writes.
     pub(super) writes: u64,
@@ -119,9 +117,9 @@ pub struct LedgerRecord {
     pub spec_hash: u64,
     /// A hash of a task's payload.
     pub payload_hash: u64,
-    /// The feature level at which a marked resend created the task, if one did.
-    pub(super) resent_at_level: Option<u32>,
-    /// Whether a schedule stopped firing at a feature level that keeps an interval's phase.
+    /// A marked resend created the task.
+    pub(super) is_from_resend: bool,
+    /// Whether a schedule has stopped firing, which keeps an interval's phase.
     pub(super) keeps_phase: bool,
     /// The stored form of a task's trace context.
     pub trace: Box<str>,

@@ -3,7 +3,6 @@
 
 use dtask_core::id::RunNumber;
 use dtask_core::limits;
-use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::Profile;
 use dtask_core::state::{
     Applied, ArchivedTaskRef, Command, Create, Refusal, Rerun, RerunKind, Start, Update,
@@ -254,8 +253,7 @@ impl Ledger {
         let moves_payload =
             runs().any(|it| it.own_payload().is_some() && it.began.is_none() && is_moved(it));
         // A queued retry must keep the payload of its entries.
-        let is_replaced = self.level >= dtask_core::member::LEVEL_4
-            && task.payload_hash != xxhash_rust::xxh3::xxh3_64(update.payload);
+        let is_replaced = task.payload_hash != xxhash_rust::xxh3::xxh3_64(update.payload);
         let moves_payload = moves_payload
             || is_replaced
                 && runs().any(|it| it.has_entries() && it.began.is_none() && is_moved(it));
@@ -296,14 +294,10 @@ impl Ledger {
         let has_ended = self.has_finished(serial, repeated);
         reasons.must(Refusal::NoSuchRun, has_ended.is_none());
         reasons.must(Refusal::Running, has_ended == Some(false));
-        let is_first = self.level >= LEVEL_3 && repeated.0 == 1;
-        let allows_edits = self.level < dtask_core::member::LEVEL_4;
-        let is_current = rerun.original.is_some_and(|original| {
-            original.run == repeated
-                && (original.payload.is_none() && !is_first && allows_edits
-                    || original.revision == task.revision)
-        });
-        reasons.must(Refusal::Stale, self.level >= LEVEL_2 && !is_current);
+        let is_current = rerun
+            .original
+            .is_some_and(|original| original.run == repeated && original.revision == task.revision);
+        reasons.must(Refusal::Stale, !is_current);
     }
 
     /// Whether a history row may be older than the log, or the state may be unable to tell.

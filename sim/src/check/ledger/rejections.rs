@@ -1,14 +1,11 @@
 //! S67 for the rejections that a node sends without a command, and S66 for the reply to a submit.
 
 use dtask_core::api::{Accepted, BackfillRange, Mutation, Rejection, Reply, Request};
-use dtask_core::member::{LEVEL_2, LEVEL_3};
-use dtask_core::spec::workflows::steps;
 use dtask_core::spec::{RecurrenceRule, Schedule};
 use dtask_core::state::RerunKind;
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 
-use super::alerts::needs_level_3;
 use super::views::hold_fields;
 use super::{Ledger, LedgerRecord, RecordKind};
 use crate::check::{Verdict, hold};
@@ -34,20 +31,6 @@ impl Ledger {
         let Some((serial, task)) = self.find(id) else { return Ok(()) };
         let has_reason = match (request, reply) {
             (_, Reply::NotLive { .. }) => task.done.is_some(),
-            (
-                Request::Mutate(Mutation::Update { task: new, .. }),
-                Reply::Rejected(Rejection::NeedsLevel { needed: LEVEL_3, .. }),
-            ) => {
-                let steps = steps::read(&new.payload).unwrap_or_default();
-                let mut profiles = steps.iter().map(|it| &it.work.profile).chain([&new.profile]);
-                let has_calendars = matches!(&new.schedule, Schedule::Recurring(it) if it.details.calendar.is_some());
-                self.level < LEVEL_3 && (has_calendars || profiles.any(needs_level_3))
-            }
-            (
-                Request::Mutate(Mutation::SendEvent(_)),
-                Reply::Rejected(Rejection::NeedsLevel { .. }),
-            ) => self.level < LEVEL_3,
-            (_, Reply::Rejected(Rejection::NeedsLevel { .. })) => self.level < LEVEL_2,
             (
                 Request::Mutate(Mutation::Update { expected, .. }),
                 Reply::Rejected(Rejection::Revision { is }),
@@ -85,8 +68,8 @@ impl Ledger {
                 && task.rerun_index == 0
                 && past.as_ref().is_none_or(|it| it.view.serial == serial) =>
             {
-                task.recurrence().is_some_and(|it| it.details.max_runs.is_some())
-                    && self.level_3_since.is_none_or(|since| task.done_at <= since)
+                // History has all that a finished schedule needs to resume.
+                false
             }
             (
                 Request::Mutate(Mutation::Backfill { range: Some(range), .. }),

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::{RecordRef, RunNumber};
-use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::spec::workflows::steps;
 use dtask_core::state::view::RunCause;
 use dtask_core::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind};
@@ -29,16 +28,14 @@ impl Ledger {
             let newest = self.by_id.get(past.id) == Some(&serial);
             hold!("S9", newest, "{} comes back as serial {serial}, an older task", past.id);
             if let Some(LedgerRecord {
-                kind: RecordKind::Recurring { counted, recurrence, .. },
+                kind: RecordKind::Recurring { counted, .. },
                 done: Some(_),
                 ..
             }) = self.records.get_mut(&serial)
             {
-                // S66 requires the count in every row of level 3. An older row has none.
-                if self.level < LEVEL_3 {
+                // A row has the count only if the schedule has `max_runs` (S66).
+                if past.progress.counted_runs.is_none() {
                     *counted = 0;
-                } else if past.progress.counted_runs.is_none() {
-                    *counted = recurrence.details.max_runs.map_or(0, |max| max.min(past.runs));
                 }
                 self.end_streaks(serial);
             }
@@ -112,8 +109,6 @@ impl Ledger {
                 self.records[&run].fire_time,
                 self.stored_payload(&self.records[&run]).filter(|_| keeps_payload),
             ),
-            // At level 1, a retry gets the current time unless the user has named one.
-            None if self.level < LEVEL_2 && task.visible.at.is_none() => (None, None),
             // The first run of a one-off task is the task itself. An edit may have moved it.
             None => (task.fire_time.filter(|_| run == 1 && task.revision == 1), None),
         }
@@ -147,16 +142,14 @@ impl Ledger {
             RerunKind::RetryLatest => RunNumber(self.run_count(serial)),
             RerunKind::Retry(run) => run,
         };
-        let Some(task) = self.record(serial).filter(|_| self.level >= LEVEL_2) else {
+        let Some(task) = self.record(serial) else {
             return (Some(number), self.at);
         };
         // Without the row of an edited one-off task's first run, the leader uses the task's creation.
-        // At level 2, it can also miss an edit that is in flight.
         let assumed = rerun.original.filter(|original| {
             let is_creation =
                 task.visible.at.is_none() && original.scheduled_for == task.visible.created_at;
-            let misses_edit = self.level < LEVEL_3 && original.revision != task.revision;
-            number.0 == 1 && task.revision > 1 && (is_creation || misses_edit)
+            number.0 == 1 && task.revision > 1 && is_creation
         });
         let assumed = assumed.map(|original| original.scheduled_for);
         let repeated = self.numbered_run(task, number.0).map(|run| run.scheduled_for);
@@ -236,7 +229,7 @@ impl Ledger {
             run.visible.cause = if run.is_retry { RunCause::Retry } else { RunCause::Trigger };
             (run.visible.retry_of, run.visible.scheduled_for) = (retry_of, scheduled_for);
             run.visible.moved_from = moved_from;
-            run.visible.records_payload = self.level >= LEVEL_2;
+            run.visible.records_payload = true;
         }
         self.add_run(serial, run.serial.0);
         let reuses = !rerun.journal().is_empty() && self.records[&serial].is_durable();

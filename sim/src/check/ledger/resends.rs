@@ -1,7 +1,6 @@
 //! Checks the replies to resent submits whose ids may have been evicted early (S9).
 
 use dtask_core::api::{Accepted, Rejection};
-use dtask_core::member::{LEVEL_2, LEVEL_3};
 use dtask_core::namespace;
 use dtask_core::spec::{NewTask, Schedule};
 use dtask_core::state::Start;
@@ -23,15 +22,12 @@ impl Ledger {
     /// Counts a task id or request id that will enter the deduplication table.
     pub(super) fn count_kept_id(&mut self, id: &str, kind: IdKind) {
         self.ids_kept += 1;
-        self.ids_kept_at_level_1 += u64::from(self.level < LEVEL_2);
         *self.ids_kept_by_partition.entry((namespace::of(id).into(), kind)).or_default() += 1;
     }
 
     /// Notes that a marked resend is the first to use an id or key.
     pub(super) fn note_resend(&mut self, id: &str) {
-        if self.level >= LEVEL_3 {
-            self.resent.insert(id.into());
-        }
+        self.resent.insert(id.into());
     }
 
     /// Whether a marked resend was the first to use this id or key.
@@ -58,10 +54,9 @@ impl Ledger {
     pub(super) fn s9_evicted_partition_exceeded_its_part(&self, id: &str, kind: IdKind) -> Verdict {
         let kept = &self.ids_kept_by_partition;
         let own = kept.get(&(namespace::of(id).into(), kind)).copied().unwrap_or(0);
-        let shared_overflowed = self.ids_kept_at_level_1 > 0 && self.ids_kept > self.ids_max;
         hold!(
             "S9",
-            own * kept.len() as u64 > self.ids_max || shared_overflowed,
+            own * kept.len() as u64 > self.ids_max,
             "{id} may be evicted from a table of {}, but the namespaces have used {kept:?}",
             self.ids_max
         );
@@ -74,7 +69,7 @@ impl Ledger {
             self.records.values().any(|it| *it.id == *id && (it.deleted || it.revision > 1));
         hold!(
             "S9",
-            history_has_gap || is_overwritten || self.ids_kept_at_level_1 > self.ids_max,
+            history_has_gap || is_overwritten,
             "a resend of {id} is refused as forgotten, although history can tell its outcome"
         );
         Ok(())

@@ -1,7 +1,6 @@
 //! S125: checks the entries that a manual retry reuses against the run that it repeats (P19.8).
 
 use dtask_core::id::RunNumber;
-use dtask_core::member::LEVEL_4;
 use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, event_of};
 use dtask_core::state::{JournalAction, JournalChange, Repeat, RepeatedWork};
 use xxhash_rust::xxh3::xxh3_64;
@@ -173,11 +172,8 @@ impl Ledger {
         hold!("S125", is_right, "a retry has the started step {:?} for {had:?}", has.started);
         self.expect_row(run, None, JournalAction::Copied, ("", None)).value =
             key_run.map(|it| it.to_string()).unwrap_or_default().into();
-        // The leader leaves keys and events out if it plans the command before the level rises.
         let [had, has] = [old, run].map(|it| &self.records[&it].flow.journal.events);
-        let is_plain = key_run.is_none() && has.is_empty();
-        let is_right = is_plain || self.level >= LEVEL_4 && had == has;
-        hold!("S120", is_right, "a retry has the events {has:?} for {had:?}");
+        hold!("S120", had == has, "a retry has the events {has:?} for {had:?}");
 
         // The oracle also needs the entries that the reused loops have forgotten.
         let (from, new) = (self.records[&old].flow.clone(), self.journal(run));

@@ -1,7 +1,6 @@
 //! The numbering of runs, and queries about unfinished runs and upcoming fire times.
 
 use dtask_core::id::{InstanceId, RunNumber};
-use dtask_core::member::LEVEL_4;
 use dtask_core::spec::ReasonCode;
 use dtask_core::state::SkippedFires;
 use dtask_core::state::view::{RunCause, RunView, TaskStatus};
@@ -27,8 +26,7 @@ impl Ledger {
     /// Gives a schedule a skipped run for `fire_time` and the `also_missed` fire times after it.
     pub(super) fn add_skipped_run(&mut self, task: u64, skipped: SkippedFires, why: &str) {
         let SkippedFires { due, moved_from, also_missed } = skipped;
-        let keeps_missed = self.level >= LEVEL_4
-            && ReasonCode::of_skipped(why) == Some(ReasonCode::Closed)
+        let keeps_missed = ReasonCode::of_skipped(why) == Some(ReasonCode::Closed)
             && self.missed_run(task).is_some();
         let Some(record) = self.records.get_mut(&task) else { return };
         record.runs.push(None);
@@ -56,8 +54,8 @@ impl Ledger {
         self.hooks.skipped_fires.push((task, number));
     }
 
-    /// S46: a schedule's latest run, if that is a missed fire time. From level 4, closed fire times
-    /// after it do not count.
+    /// S46: a schedule's latest run, if that is a missed fire time. Closed fire times after it do not
+    /// count.
     pub fn missed_run(&self, task: u64) -> Option<&RunView> {
         let (visible, count) = (&self.records.get(&task)?.visible, self.run_count(task));
         let is_passed_over = |run: &RunView| {

@@ -1,11 +1,9 @@
 //! Models the ledger's table of access tokens and sessions (S22, S129).
 
-use dtask_core::grant::{Role, TokenGrant};
-use dtask_core::member::{LEVEL_2, LEVEL_3};
+use dtask_core::grant::TokenGrant;
 use dtask_core::time::Timestamp;
 
 use super::Ledger;
-use crate::check::{Verdict, hold};
 
 /// When a grant stops accepting the secret `hash`. `None` if it does not know that secret.
 fn end_of_secret(grant: &TokenGrant, hash: [u8; 32]) -> Option<Timestamp> {
@@ -29,15 +27,12 @@ impl Ledger {
 
     /// Applies an accepted `SetGrant` command. S129: no session outlives the secret that it began
     /// with, and a login removes the expired sessions. S22 compares the result with the state.
-    pub(super) fn set_grant(&mut self, name: &str, grant: Option<&TokenGrant>) -> Verdict {
+    pub(super) fn set_grant(&mut self, name: &str, grant: Option<&TokenGrant>) {
         let (passes, now) = (&mut self.callers.passes, Some(self.at));
         match grant {
             // A repeat keeps the first grant.
             Some(new) if passes.get(name).is_some_and(|held| held.hash == new.hash) => {}
             Some(new) => {
-                let has_level = (new.role != Role::Metrics || self.level >= LEVEL_2)
-                    && (new.session.is_none() || self.level >= LEVEL_3);
-                hold!("S24", has_level, "{name} is {new:?} at level {}", self.level);
                 if new.session.is_some() {
                     passes.retain(|_, it| it.session.is_none() || it.expires_at > now);
                 }
@@ -53,6 +48,5 @@ impl Ledger {
             grant.expires_at = grant.expires_at.min(end);
             end.is_some()
         });
-        Ok(())
     }
 }

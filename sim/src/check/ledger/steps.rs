@@ -45,7 +45,7 @@ pub(super) struct PassedOutcome {
     pub(super) status: Option<TaskStatus>,
     /// The successful attempt and its result.
     pub(super) result: Option<(Token, Vec<u8>)>,
-    /// The error that handlers are told from level 3 on, if the ledger knows it.
+    /// The error that handlers are told, if the ledger knows it.
     pub(super) error: Option<Box<str>>,
     /// The class of that error, if the ledger knows it.
     pub(super) error_class: Option<Box<str>>,

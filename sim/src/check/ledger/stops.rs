@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use dtask_core::id::{InstanceId, RecordRef, Token};
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::StopReason;
 use dtask_core::state::{Applied, Changes, RequestId};
 use dtask_core::time::Timestamp;
@@ -27,8 +26,7 @@ impl Ledger {
         record.flow.outcome.good.get_or_insert(end == FinalStatus::Succeeded);
         record.flow.outcome.status = Some(record.run_status());
         let has_error = matches!(end, FinalStatus::Failed | FinalStatus::Skipped)
-            && record.flow.outcome.good == Some(false)
-            && self.level >= LEVEL_3;
+            && record.flow.outcome.good == Some(false);
         record.flow.outcome.error = has_error.then(|| own_reason(&record.visible.reason).into());
         let error_class = has_error.then(|| self.error_class_of(&self.records[&serial])).flatten();
         let Some(record) = self.records.get_mut(&serial) else { return };

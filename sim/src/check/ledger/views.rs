@@ -50,7 +50,7 @@ pub(super) struct Visible {
     pub last_token: Option<Token>,
     /// Why the run failed or was skipped. A text that ends with `: ` is only the reason's start.
     pub reason: Box<str>,
-    /// Whether history knows if the run has a payload of its own (manual runs from level 2 on).
+    /// Whether history knows if the run has a payload of its own (manual runs).
     pub records_payload: bool,
     pub last_success_at: Option<Timestamp>,
     pub last_failure_at: Option<Timestamp>,
@@ -332,7 +332,7 @@ impl Ledger {
             |it: &Profile| !it.key.is_empty() && self.ever_demoting.contains(&it.queue);
         let mut profiles = record.former_profiles.iter().chain([&record.profile]);
         if view.ready_at.is_some() || record.profile.key.is_empty() || !profiles.any(may_demote) {
-            super::waits::s81_late_attempt_has_ready_time(view, known.level)?;
+            super::waits::s81_late_attempt_has_ready_time(view)?;
         }
         let registered = self.instances.get(&known.instance);
         hold_fields!(

@@ -71,7 +71,7 @@ impl Ledger {
             (WaitCode::Compensating, suspension == Some(WaitCode::Compensating)),
             (WaitCode::PausedTask, task.paused.is_some() && !run.is_manual),
             (WaitCode::Dependency, run.awaits_upstream()),
-            (WaitCode::PreviousRun, self.may_be_behind(run)),
+            (WaitCode::PreviousRun, self.has_rival(run)),
             (WaitCode::KeyLimit, shares_key || self.waits_for_key_rate_or_order(run)),
         ])
     }

@@ -1,9 +1,8 @@
-//! S81: checks that wait entries are bounded, are written only from level 2, and become rows.
+//! S81: checks that wait entries are bounded and become rows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use dtask_core::state::outbox::WaitRow;
 use dtask_core::state::view::AttemptView;
 use dtask_core::state::{Applied, LineReason, WaitEntry, WaitEvent};
@@ -42,16 +41,9 @@ pub(super) struct WaitModel {
 }
 
 impl Ledger {
-    /// S81: the leader writes a wait entry only at a level that has it, and only if it reports a
-    /// change.
+    /// S81: the leader writes a wait entry only if it reports a change.
     pub(super) fn s81_wait_entry_is_news(&mut self, entry: &WaitEntry, answer: Applied) -> Verdict {
-        let level = match entry.event {
-            WaitEvent::Overdue { .. } => LEVEL_4,
-            _ if entry.detail().is_some() => LEVEL_3,
-            WaitEvent::Line { .. } | WaitEvent::Leader { .. } => LEVEL_2,
-        };
-        let is_allowed = self.level >= level && answer == Applied::Done;
-        hold!("S81", is_allowed, "{entry:?} is answered {answer:?} at level {}", self.level);
+        hold!("S81", answer == Applied::Done, "{entry:?} is answered {answer:?}");
         let (waits, mut row) = (&mut self.waits, entry.clone());
         row.at = row.at.min(self.at);
         match &entry.event {
@@ -123,15 +115,15 @@ impl Ledger {
     }
 }
 
-/// S81: exactly the attempts that start late at level 2 record when their run was queued.
-pub(super) fn s81_late_attempt_has_ready_time(view: &AttemptView, level: u32) -> Verdict {
+/// S81: exactly the attempts that start late record when their run was queued.
+pub(super) fn s81_late_attempt_has_ready_time(view: &AttemptView) -> Verdict {
     let AttemptView { token, scheduled_for, ready_at, opened_at, .. } = *view;
     let since = ready_at.map_or(scheduled_for, |ready_at| ready_at.min(scheduled_for));
-    let is_expected = level >= LEVEL_2 && opened_at.since(since) >= LATE;
+    let is_expected = opened_at.since(since) >= LATE;
     hold!(
         "S81",
         ready_at.is_some() == is_expected && ready_at <= Some(opened_at),
-        "attempt {token} for {scheduled_for} opens at {opened_at} and level {level}, and was queued at {ready_at:?}"
+        "attempt {token} for {scheduled_for} opens at {opened_at}, and was queued at {ready_at:?}"
     );
     Ok(())
 }

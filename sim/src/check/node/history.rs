@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use dtask_core::api::ClusterView;
 use dtask_core::consensus::EnvelopeBody;
 use dtask_core::effect::{Effect, Topic};
-use dtask_core::member::LEVEL_2;
 use dtask_core::node::{Input, Node};
 use dtask_core::state::FaultKind;
 use dtask_core::state::outbox::HistoryBatch;
@@ -90,7 +89,6 @@ impl HistoryWriter {
         let has_fault =
             |kind| state.settings().is_some_and(|it| it.faults.iter().any(|it| it.kind == kind));
         self.may_hold = holds
-            && state.level() >= LEVEL_2
             && state.attempts_running() > 0
             && state.outbox_bytes() < (turn.config.outbox_bytes_max / 8).min(32 << 20)
             && !has_fault(FaultKind::History)

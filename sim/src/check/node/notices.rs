@@ -8,7 +8,6 @@ use dtask_core::api::{Reply, Request};
 use dtask_core::consensus::{EnvelopeBody, RaftRole};
 use dtask_core::effect::{Effect, LogEvent, Topic};
 use dtask_core::id::{NodeId, Ticket};
-use dtask_core::member::LEVEL_2;
 use dtask_core::node::{Input, Node};
 use dtask_core::spec::StrictDedup;
 use dtask_core::state::AttemptEvent;
@@ -23,9 +22,8 @@ pub(super) struct Notices {
     announced_at: Option<Instant>,
     /// Since when it knows that the log lacks its address or levels, in a settled cluster.
     unlisted_since: Duration,
-    /// Its address and levels were replicated, and the feature level, in the previous turn.
+    /// Its address and levels were replicated in the previous turn.
     was_listed: bool,
-    level: u32,
     /// The newest unstored change that a reader has asked this follower for in this turn.
     wanted: Option<u64>,
     strict_dedup: StrictDedup,
@@ -107,7 +105,7 @@ impl Notices {
         );
         self.announced_at = sent.map(|_| now).or(self.announced_at);
         self.announced_at.take_if(|_| turn.role.leader != turn.before.role.leader);
-        let wanted = self.wanted.take().zip(leader).filter(|_| self.level >= LEVEL_2);
+        let wanted = self.wanted.take().zip(leader);
         let asked = turn.sends().find_map(|envelope| match envelope.body {
             EnvelopeBody::HistoryWanted { change } => Some((change, envelope.to)),
             _ => None,
@@ -117,7 +115,7 @@ impl Notices {
         let is_listed = |it: &dtask_core::member::NodeInfo| {
             it.grpc == turn.config.addresses.grpc && it.levels == turn.config.levels
         };
-        (self.was_listed, self.level) = (state.member(own).is_some_and(is_listed), state.level());
+        self.was_listed = state.member(own).is_some_and(is_listed);
         let is_member = turn.node.consensus().members().contains(own) && turn.role.leader.is_some();
         if self.was_listed || !(is_member && turn.world.has_settled && turn.world.is_sound) {
             self.unlisted_since = turn.ran;

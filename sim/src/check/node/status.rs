@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use dtask_core::api::{ClusterView, NodeView};
 use dtask_core::consensus::RaftRole;
+use dtask_core::id::NodeId;
+use dtask_core::member::LEVEL_FLOOR;
 use dtask_core::time::Instant;
 
 use super::history::HistoryWriter;
@@ -56,11 +58,13 @@ impl Status {
         let is_voter = members.voters().any(|id| id == view.node);
         let silence = turn.role.leader.and_then(|id| peers.known.get(&id)?.silence(turn.now));
         let leader = turn.role.leader.filter(|_| is_voter || silence.is_none_or(|it| it <= FRESH));
-        hold!("L11", view.leader == leader, "the leader is {leader:?}, not {:?}", view.leader);
+        // P15.4: below the floor, only the list of nodes shows Raft's leader.
+        let named = leader.filter(|_| turn.node.state().level() >= LEVEL_FLOOR);
+        hold!("L11", view.leader == named, "the leader is {named:?}, not {:?}", view.leader);
         let lists_all =
             members.nodes.is_empty() || members.ids().eq(view.nodes.iter().map(|it| it.id));
         hold!("L11", lists_all, "{:?} are listed for {members:?}", view.nodes);
-        view.nodes.iter().try_for_each(|member| self.check_member(turn, peers, &view, member))?;
+        view.nodes.iter().try_for_each(|it| self.check_member(turn, peers, (&view, leader), it))?;
         Ok(Some(view))
     }
 
@@ -68,13 +72,13 @@ impl Status {
         &self,
         turn: &NodeTurn<'_>,
         peers: &Peers,
-        view: &ClusterView,
+        (view, leader): (&ClusterView, Option<NodeId>),
         member: &NodeView,
     ) -> Verdict {
         let (now, id, unknown) = (turn.now, member.id, Peer::default());
         let (is_own, peer) = (id == view.node, peers.known.get(&id).unwrap_or(&unknown));
         let role = match view.members.get(id) {
-            _ if view.leader == Some(id) => RaftRole::Leader,
+            _ if leader == Some(id) => RaftRole::Leader,
             _ if is_own => turn.role.role,
             Some(place) if !place.votes => RaftRole::Learner,
             _ => RaftRole::Follower,

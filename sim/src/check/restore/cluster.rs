@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use dtask_core::limits;
+use dtask_core::member::LEVEL_FLOOR;
 use dtask_core::state::AuditAction::{
     self, CreateToken, DeleteCalendar, LimitQueue, SetCalendar, UpdateSettings,
 };
@@ -119,7 +120,8 @@ impl Restore<'_> {
             "tokens {:?}, not {tokens:?}",
             restored.grants()
         );
-        hold!("S24", restored.level() == backup.level(), "the restore changes the feature level");
+        let level = backup.level().max(LEVEL_FLOOR);
+        hold!("S24", restored.level() == level, "the restore gives level {}", restored.level());
         let [old, new] = [backup, restored].map(|state| state.settings().map(|row| &row.values));
         hold!("S45", settings_changed || old == new, "settings {old:?} are restored as {new:?}");
 

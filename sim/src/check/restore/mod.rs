@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
-use dtask_core::member::LEVEL_3;
 use dtask_core::spec::AttemptOutcome;
 use dtask_core::state::view::{RunCause, TaskView, WaitCode};
 use dtask_core::state::{AuditAction, ReconcileReport, RestoreWarning, State};
@@ -80,17 +79,6 @@ fn tasks(state: &State) -> Vec<TaskView> {
         true
     });
     tasks
-}
-
-/// Whether the task is durable or names calendars.
-fn needs_level_3(task: &TaskView) -> bool {
-    task.profile.conditions().needs.durable
-        || task.recurrence.as_ref().is_some_and(|it| it.details.calendar.is_some())
-}
-
-/// Whether a restore cancels the task, because the backup's feature level is too low for it.
-fn is_unsupported(task: &TaskView, restored: &State) -> bool {
-    needs_level_3(task) && restored.level() < LEVEL_3
 }
 
 fn is_ending(backup: &State, task: &TaskView) -> bool {
@@ -172,14 +160,13 @@ impl RestoreBaseline {
         };
         for (id, (known, _)) in &self.unfinished {
             let held = restored.find(id).and_then(|task| restored.task_view(task));
-            let same = match is_unsupported(known, restored) {
-                true => held.as_ref().is_none_or(|held| !needs_level_3(held)),
+            let same = match &held {
                 // The restore can finish a deleted task that only waited for its children or steps.
-                false if held.is_none() => {
+                None => {
                     restored.is_deleted(id)
                         && (is_ending(backup, known) || is_stopping_steps(backup, id))
                 }
-                false => held.as_ref().is_some_and(|held| spec(held) == spec(known)),
+                Some(held) => spec(held) == spec(known),
             };
             hold!("S45", same, "the restored cluster has {held:?} for {known:?}");
         }
@@ -211,8 +198,7 @@ impl RestoreBaseline {
             return Ok(());
         }
         let restore = Restore { backup, lost, history: &self.history, restored, warnings };
-        for (task, source) in self.unfinished.values().filter(|it| !is_unsupported(&it.0, restored))
-        {
+        for (task, source) in self.unfinished.values() {
             restore.task(task, *source).map_err(|mut violation| {
                 let held = restored.find(&task.id).and_then(|it| restored.task_brief(it));
                 violation.detail += &format!("\n  {source:?}: {task:?}\n  restored: {held:?}");

@@ -3,7 +3,6 @@
 
 use dtask_core::id::{RecordRef, RunNumber};
 use dtask_core::limits;
-use dtask_core::member::LEVEL_2;
 use dtask_core::spec::durable::{EntryKind, EntryState};
 use dtask_core::state::JournalAction::{Buffered, Diverged, Ending, Started, Suspended};
 use dtask_core::state::view::{RunView, TaskStatus, TaskView, WaitCode};
@@ -20,11 +19,7 @@ impl Restore<'_> {
         let Some(view) = self.restored.task_view(task) else { return Ok(()) };
         let TaskView { id, name, priority, recurrence, at, created_at, trace, edited_at, .. } =
             known;
-        same!(id, view, name, priority, recurrence, at, created_at);
-        // The database may be newer than the backup, whose feature level cannot store these.
-        if source == Source::Backup || self.backup.level() >= LEVEL_2 {
-            same!(id, view, trace, edited_at);
-        }
+        same!(id, view, name, priority, recurrence, at, created_at, trace, edited_at);
         self.journals_are_kept(known, task)?;
         self.dependencies_hold(known, &view)?;
         let is_in_doubt = self.warnings_of(id).any(|it| *it == WarningKind::Paused);
@@ -94,7 +89,7 @@ impl Restore<'_> {
             last_failure_at,
             consecutive_failures
         );
-        let position = &known.progress.position.for_level(self.backup.level());
+        let position = &known.progress.position;
         same!(id, view.progress, position);
         // Waiting and ready are one phase here, because runs are queued again.
         let is_running = [status, &view.status].map(|it| *it == TaskStatus::Running);

@@ -178,7 +178,7 @@ impl Oracle<'_> {
             }
             Call::EndStep { failed, value } => {
                 let entry = step_entry(&self.step, failed, value);
-                // Only level 4 stores the class and the fingerprint. S65 and S119 check them.
+                // S65 and S119 check the class and the fingerprint.
                 let recorded = self
                     .run
                     .recorded(&self.step)

@@ -4,7 +4,7 @@ use dtask_core::api::{Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_core::state::{
     CopyError, CopyTarget, JournalAction, JournalChange, JournalCopy, OwnPayload, Repeat,
-    RerunKind, RunInput, copy_for_level_3, copy_has_entries, copy_without_keys,
+    RerunKind, RunInput, copy_has_entries, copy_has_results, copy_keeps_keys,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -113,7 +113,7 @@ impl World {
             }
         };
         // A kept key is no result. Only `--from /failed` keeps one, and it accepts any payload.
-        let has_results = copy_has_entries(&copy_without_keys(&journal));
+        let has_results = copy_has_results(&journal);
         let verdict = match copy_has_entries(&journal) {
             false => ledger.s125_successes_are_reused(old, None, repeat),
             true if has_results && rows.iter().any(|row| row.payload_hash.is_some()) => {
@@ -122,13 +122,11 @@ impl World {
             }
             true => Ok(()),
         };
-        let keeps_keys = copy_without_keys(&journal) != journal;
+        let keeps_keys = copy_keeps_keys(&journal);
         let verdict = verdict
             .and_then(|()| record.s125_open_keys_are_kept(repeat, keeps_keys))
             .and_then(|()| record.s125_repeated_work_is_named(&copy().repeated_work(false)));
-        for copy in copy_for_level_3(&journal).iter().chain([&journal]) {
-            self.functions.retries.insert((old, xxh3_64(copy)), repeated.clone());
-        }
+        self.functions.retries.insert((old, xxh3_64(&journal)), repeated.clone());
         let is_latest = number.0 == task.runs_count && rng.chance(1, 2);
         *kind = if is_latest { RerunKind::RetryLatest } else { RerunKind::Retry(number) };
         let input = RunInput::of(

@@ -2,7 +2,7 @@
 
 use dtask_core::grant::{Role, TokenGrant};
 use dtask_core::id::{IndexKey, NodeId};
-use dtask_core::member::{FeatureLevels, LEVEL_2};
+use dtask_core::member::FeatureLevels;
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::state::outbox::HistoryBatch;
 use dtask_core::state::{
@@ -37,7 +37,7 @@ fn state_after(log: &[(i64, Change)]) -> State {
     let (mut state, start) = (State::new(IndexKey::default()), Timestamp::default());
     let (node, levels) = (NodeId(1), FeatureLevels::SUPPORTED);
     apply(&mut state, start, &Command::SetAddresses { node, grpc: "n:1", http: "", levels });
-    for to in LEVEL_2..=levels.max {
+    for to in state.level() + 1..=levels.max {
         let raise = RaiseLevel { to, release: "", members: vec![node] };
         apply(&mut state, start, &Command::RaiseLevel(raise));
     }

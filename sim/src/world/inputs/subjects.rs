@@ -17,7 +17,7 @@ use dtask_core::spec::{
 use dtask_core::state::command::{Command, entry::EntryBuilder, entry::EntryRef};
 use dtask_core::time::Timestamp;
 use dtask_core::wire::worker::*;
-use dtask_core::{cursor::Cursor, member::LEVEL_3};
+use dtask_core::{cursor::Cursor, member::FeatureLevels};
 
 use crate::world::{pressure::rig::hello, restored::report};
 
@@ -188,7 +188,7 @@ impl Input<'_> {
         let before = Quotas { namespace_quotas: own.collect(), ..Quotas::INITIAL };
         before.updated(&update.quotas).ok_or(FieldError::invalid("namespace_quotas", "", ""))?;
         let command = Command::Settings(Box::new(update));
-        let mut entry = EntryBuilder::new(LEVEL_3, Timestamp::default());
+        let mut entry = EntryBuilder::new(FeatureLevels::SUPPORTED.max, Timestamp::default());
         entry.push(&command);
         let entry = entry.finish();
         let stored = EntryRef::parse(&entry).ok().and_then(|it| it.commands().next()?.ok());

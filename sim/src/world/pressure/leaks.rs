@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dtask_core::frame::{Hello, Progress, WorkerFrame};
 use dtask_core::id::SessionId;
-use dtask_core::member::LEVEL_3;
 use dtask_core::rng::Rng;
 use dtask_core::spec::{ConditionsDraft, TaskDraft};
 
@@ -19,7 +18,7 @@ const TASKS: u64 = 1_200;
 /// Runs equal rounds under new names, and one under the names that the leader has forgotten. The
 /// leader's size is the number of values in its `Debug` text, so every field counts.
 pub(super) fn run(_: &mut Rng) -> Verdict {
-    let (mut solo, mut sizes) = (Solo::start(LEVEL_3)?, Vec::new());
+    let (mut solo, mut sizes) = (Solo::start()?, Vec::new());
     for (round, names) in [0, 1, 2, 0].into_iter().enumerate() {
         run_round(&mut solo, round as u64, names)?;
         sizes.extend(

@@ -12,7 +12,7 @@ use dtask_core::leader::requests::admission::{PendingMutation, Submission};
 use dtask_core::leader::{EntryId, HistoryPacing, Leader, LeaderConfig};
 use dtask_core::limits;
 use dtask_core::machine::Outbox;
-use dtask_core::member::{FeatureLevels, LEVEL_1, NodeInfo};
+use dtask_core::member::{FeatureLevels, NodeInfo};
 use dtask_core::spec::{AttemptOutcome, NewTask};
 use dtask_core::state::command::entry::EntryBuilder;
 use dtask_core::state::{Changes, Command, RaiseLevel, State};
@@ -52,14 +52,14 @@ fn new_leader(now: Now) -> Leader {
 }
 
 impl Solo {
-    pub(super) fn start(level: u32) -> Result<Self, Violation> {
+    pub(super) fn start() -> Result<Self, Violation> {
         let (now, state) =
             (Now { mono: Instant::default(), wall: START }, State::new(IndexKey([1; 16])));
         let (starts, effects, out) = Default::default();
         let mut solo = Self { leader: new_leader(now), state, now, starts, effects, out };
         let (node, levels) = (NodeId(1), FeatureLevels::SUPPORTED);
         solo.commit(|it| it.push(&Command::SetAddresses { node, grpc: "n1:1", http: "", levels }))?;
-        for to in LEVEL_1 + 1..=level {
+        for to in solo.state.level() + 1..=levels.max {
             let raise = RaiseLevel { to, release: "", members: vec![node] };
             solo.commit(|it| it.push(&Command::RaiseLevel(raise)))?;
         }

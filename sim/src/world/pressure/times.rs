@@ -6,7 +6,6 @@ use std::time::Duration;
 use dtask_core::api::{Mutation, RecentFailures, Rejection, Reply};
 use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::frame::Hello;
-use dtask_core::member::{LEVEL_1, LEVEL_3};
 use dtask_core::spec::{Misfire, NewTask, Rate, RecurrenceRule, Schedule, TaskDraft};
 use dtask_core::state::view::WaitCode;
 use dtask_core::state::{Command, Create, LimitsPatch, Patch, Start};
@@ -27,7 +26,7 @@ pub(super) fn run() -> Verdict {
 
 /// L6: a timer, a fire time, a rate limit and a lease each wake the leader on time.
 fn l6_deadlines_are_exact() -> Verdict {
-    let mut solo = Solo::start(LEVEL_3)?;
+    let mut solo = Solo::start()?;
     solo.greet(hello(0, 9))?;
     let rate = Patch::Set(Rate { starts: 1, period_ms: 4_000 });
     let new = LimitsPatch { rate, ..LimitsPatch::default() };
@@ -88,17 +87,15 @@ fn inherit(solo: &mut Solo, task: NewTask, next: Timestamp) -> Verdict {
 /// leader moves it at once, and otherwise it moves when it is due, unless that would lose the run.
 fn s15_fire_times_follow_the_leaders_tables() -> Verdict {
     // The hours are in UTC, which is 1 hour behind the zone.
-    for (level, expr, misfire, is_elected, stored, expected) in [
-        (LEVEL_3, "0 12 * * *", Misfire::Skip, true, 12, &[11][..]),
-        (LEVEL_3, "0 12 * * *", Misfire::Skip, false, 10, &[11]),
-        (LEVEL_3, "0 12 * * *", Misfire::Skip, false, 12, &[12]),
-        (LEVEL_3, "0 12 * * *", Misfire::FireOnce, false, 12, &[11]),
-        (LEVEL_3, "0 12,13 * * *", Misfire::Skip, true, 12, &[11, 12]),
-        (LEVEL_3, "0 12,14 * * *", Misfire::Skip, true, 12, &[11, 13]),
-        (LEVEL_1, "0 12 * * *", Misfire::Skip, true, 10, &[11]),
-        (LEVEL_1, "0 12 * * *", Misfire::FireOnce, true, 12, &[12]),
+    for (expr, misfire, is_elected, stored, expected) in [
+        ("0 12 * * *", Misfire::Skip, true, 12, &[11][..]),
+        ("0 12 * * *", Misfire::Skip, false, 10, &[11]),
+        ("0 12 * * *", Misfire::Skip, false, 12, &[12]),
+        ("0 12 * * *", Misfire::FireOnce, false, 12, &[11]),
+        ("0 12,13 * * *", Misfire::Skip, true, 12, &[11, 12]),
+        ("0 12,14 * * *", Misfire::Skip, true, 12, &[11, 13]),
     ] {
-        let mut solo = Solo::start(level)?;
+        let mut solo = Solo::start()?;
         inherit(&mut solo, schedule(expr, "Etc/GMT-1", misfire), START + stored * HOUR)?;
         if is_elected {
             solo.elect()?;
@@ -112,19 +109,14 @@ fn s15_fire_times_follow_the_leaders_tables() -> Verdict {
                 solo.finish(&run)?;
             }
         }
-        hold!(
-            "S15",
-            hours == expected,
-            "{expr} at level {level}, stored as {stored}, runs for {hours:?}"
-        );
+        hold!("S15", hours == expected, "{expr}, stored as {stored}, runs for {hours:?}");
     }
     Ok(())
 }
 
 /// S27: a schedule in an unknown zone waits, and says why. It fires once its zone is corrected.
 fn s27_unknown_time_zone_blocks_only_its_schedule() -> Verdict {
-    let (mut solo, in_zone) =
-        (Solo::start(LEVEL_3)?, |zone| schedule("* * * * *", zone, Misfire::Skip));
+    let (mut solo, in_zone) = (Solo::start()?, |zone| schedule("* * * * *", zone, Misfire::Skip));
     inherit(&mut solo, in_zone("Mars/Olympus"), START + SECOND)?;
     solo.run_for(3 * SECOND)?;
     solo.submit([task("other", TaskDraft::default())])?;

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 use dtask_core::id::NodeId;
 use dtask_core::log::Recovered;
-use dtask_core::member::{FeatureLevels, LEVEL_1};
+use dtask_core::member::FeatureLevels;
 use dtask_core::state::State;
 use dtask_core::state::snapshot::SnapshotLoader;
 
@@ -14,7 +14,8 @@ use crate::world::disk::Disk;
 use crate::world::log_thread::{find_log, snapshot_name};
 
 /// The feature levels of a binary that can read every state.
-pub(in crate::world) const ANY_LEVEL: FeatureLevels = FeatureLevels { min: LEVEL_1, max: u32::MAX };
+pub(in crate::world) const ANY_LEVEL: FeatureLevels =
+    FeatureLevels { max: u32::MAX, ..FeatureLevels::SUPPORTED };
 
 /// The violation for a restore that fails outright.
 pub(in crate::world) fn broken(why: impl Display) -> Violation {

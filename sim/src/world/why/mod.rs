@@ -13,7 +13,6 @@ mod wanted;
 mod wording;
 
 use dtask_core::id::{RunNumber, Token};
-use dtask_core::member::LEVEL_1;
 use dtask_core::spec::RecurrenceRule::{Cron, Every};
 use dtask_core::spec::role::Role;
 use dtask_core::state::view::{RunCause, RunView, WaitCode};
@@ -172,11 +171,6 @@ impl World {
         tally.probes.extend(is_overdue.then_some(Probe::WhyOverdue));
         let has_gap = self.history.gaps().next().is_some();
         tally.probes.extend((answer.partial && has_gap).then_some(Probe::WhyInGap));
-        let is_old = self.chain.state().level() == LEVEL_1 && !spans.is_empty();
-        tally.probes.extend(is_old.then_some(Probe::WhyAtLevel1));
-        let is_raised = self.chain.state().level() > LEVEL_1
-            && (start..end).contains(&self.reasons.level_1_until);
-        tally.probes.extend(is_raised.then_some(Probe::WhyAcrossRaise));
         Ok(())
     }
 

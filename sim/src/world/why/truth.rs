@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{BitOr, Range};
 
-use dtask_core::member::LEVEL_1;
 use dtask_core::spec::{Profile, Recurrence, WorkerRequirements};
 use dtask_core::state::view::WaitCode;
 use dtask_core::time::Timestamp;
@@ -87,9 +86,6 @@ pub(in crate::world) struct TrueReasons {
     /// The unfinished runs that are being sampled.
     pub(super) watched: BTreeSet<u64>,
     pub(super) samples: u64,
-    /// The time of the latest entry that began at feature level 1.
-    pub(super) level_1_until: Timestamp,
-    is_raised: bool,
     /// The periods in which the state is unknown, because replicated time jumped between samples.
     blind: Vec<Range<Timestamp>>,
     /// The revision of each schedule, and when it was first sampled.
@@ -139,9 +135,6 @@ impl World {
         }
         if std::mem::replace(&mut truth.seen, log).0 != log.0 {
             truth.facts.follow_attempts(self.chain.ledger());
-        }
-        if !truth.is_raised {
-            (truth.level_1_until, truth.is_raised) = (log.1, self.chain.state().level() > LEVEL_1);
         }
         if self.at < truth.next_sample {
             return false;

@@ -104,6 +104,16 @@ pub fn copy_has_entries(copy: &[u8]) -> bool {
     read(copy).is_ok_and(|rows| rows.iter().any(|row| row.entry().is_some()))
 }
 
+/// Whether a copy has an entry that does not merely keep an idempotency key.
+pub fn copy_has_results(copy: &[u8]) -> bool {
+    read(copy).is_ok_and(|rows| rows.iter().any(|it| it.entry().is_some() && !it.belongs_to_keys()))
+}
+
+/// Whether the run that receives a copy keeps the idempotency keys of an earlier run.
+pub fn copy_keeps_keys(copy: &[u8]) -> bool {
+    read(copy).is_ok_and(|rows| rows.iter().any(CopiedRow::belongs_to_keys))
+}
+
 /// Decodes a copy, and checks that it is within the limits of a journal.
 pub(crate) fn read(copy: &[u8]) -> Result<Vec<CopiedRow>, DecodeError> {
     let (mut from, mut rows) = (Cursor::new(copy), Vec::new());

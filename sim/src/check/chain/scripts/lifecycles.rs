@@ -159,7 +159,7 @@ fn departures(it: &mut Bench) -> Verdict {
     }
     // S24: a node halts at an entry of a newer format or level.
     for byte in [0, 1] {
-        let mut entry = EntryBuilder::new(LEVEL_3, time(0)).finish().to_vec();
+        let mut entry = EntryBuilder::new(it.state.level(), time(0)).finish().to_vec();
         entry[byte] += 1;
         let result = it.state.apply(it.state.applied_index() + 1, &entry, &mut it.changes);
         hold!("S24", result.is_err(), "an entry with the header {:?} is applied", &entry[..5]);

@@ -120,11 +120,9 @@ impl Ledger {
         let profiles = self.unfinished().map(|(_, run)| &run.profile);
         let own: Vec<_> = profiles.filter(|it| namespace(&it.queue) == name).collect();
         let classes = BTreeSet::from_iter(own.iter().map(|it| (&it.queue, &it.kind)));
-        // From level 2 on, only the first queue of a type is sure to cost the full charge.
+        // Only the first queue of a type is sure to cost the full charge.
         let kinds = BTreeSet::from_iter(own.iter().map(|it| &it.kind)).len() as u64;
-        let further =
-            if self.level < dtask_core::member::LEVEL_2 { limits::CLASS_COST } else { 4 << 10 };
-        let class_bytes = kinds * limits::CLASS_COST + (classes.len() as u64 - kinds) * further;
+        let class_bytes = kinds * limits::CLASS_COST + (classes.len() as u64 - kinds) * (4 << 10);
         own.len() as u64 * limits::RECORD_COST + class_bytes >= quota
     }
 
