@@ -121,14 +121,12 @@ pub(super) async fn copy_earlier(database: &mut impl SweepBackend) -> Result<boo
     Ok(database.delete(sql).await? >= SLICE)
 }
 
-/// The start of a condition on `dtask_audit` that leaves out the copies, if the table can have any.
-pub(super) const fn without_copies(has_copies: bool) -> &'static str {
-    if has_copies { "bulk_id IS NULL AND " } else { "" }
-}
+/// The start of a condition on `dtask_audit` that leaves out the copies.
+pub(super) const WITHOUT_COPIES: &str = "bulk_id IS NULL AND ";
 
-/// A page of `dtask_audit`. `is_migrated` says whether it has the columns `before` and `after`.
-pub(super) fn page(query: &AuditQuery, is_migrated: bool, has_copies: bool) -> Sql {
-    page_of(&format!("{} FROM dtask_audit", AUDIT.readable(is_migrated)), query, has_copies)
+/// A page of `dtask_audit`.
+pub(super) fn page(query: &AuditQuery) -> Sql {
+    page_of(&format!("{} FROM dtask_audit WHERE {WITHOUT_COPIES}", AUDIT.brief()), query)
 }
 
 pub(super) fn bulk_count(id: u64, act: &str) -> Sql {
@@ -151,11 +149,12 @@ pub(super) fn bulk_page(query: &AuditQuery) -> Sql {
                     LEFT JOIN dtask_bulk_actions b ON b.id = t.bulk_id AND b.act = t.act"
         }
     };
-    page_of(&format!("* FROM (SELECT {entries}) AS entries"), query, false)
+    page_of(&format!("* FROM (SELECT {entries}) AS entries WHERE "), query)
 }
 
-fn page_of(selection: &str, query: &AuditQuery, has_copies: bool) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {selection} WHERE {}", without_copies(has_copies)));
+/// `selection` ends where a condition can follow.
+fn page_of(selection: &str, query: &AuditQuery) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {selection}"));
     sql.push("at >= ").bind(SqlValue::Time(query.from.unwrap_or_default()));
     if let Some(to) = query.to {
         sql.push(" AND at < ").bind(SqlValue::Time(to));

@@ -18,7 +18,7 @@ pub trait Columns {
     fn time(&self, column: &str) -> Result<Option<Timestamp>>;
 }
 
-/// Treats a column as NULL if the query left it out because the database is not migrated yet.
+/// Treats a column as NULL if the query left it out.
 pub(super) fn if_selected<T>(value: Result<Option<T>>) -> Result<Option<T>> {
     match value {
         Err(Error::ColumnNotFound(_)) => Ok(None),

@@ -40,8 +40,8 @@ pub(super) fn bind<'r>(row: &mut impl BindRow<'r>, JournalRow { number, change }
     row.maybe(change.payload_hash.map(signed));
 }
 
-pub(super) fn page(query: &JournalQuery, is_migrated: bool) -> Sql {
-    let columns = JOURNAL.readable(is_migrated) + if query.with_values { ", value" } else { "" };
+pub(super) fn page(query: &JournalQuery) -> Sql {
+    let columns = JOURNAL.brief() + if query.with_values { ", value" } else { "" };
     let mut sql = Sql::new(format!("SELECT {columns} FROM dtask_journal WHERE task_id = "));
     sql.text(query.task_id.clone());
     for number in [query.incarnation, query.run.0.into(), query.after] {
@@ -84,7 +84,7 @@ pub(super) fn gap(query: &JournalQuery, created_at: Timestamp) -> Sql {
 pub(super) fn waits(query: &JournalQuery) -> Sql {
     let JournalQuery { task_id, incarnation, run, after, limit, .. } = query;
     let mut sql =
-        Sql::new(format!("SELECT {} FROM dtask_journal WHERE task_id = ", JOURNAL.readable(false)));
+        Sql::new(format!("SELECT {} FROM dtask_journal WHERE task_id = ", JOURNAL.common_brief()));
     sql.text(task_id.clone()).push(format_args!(
         " AND incarnation = {incarnation} AND run = {run} AND change > {after} \
          AND (kind IS NULL OR kind IN ('timer', 'event', 'first', 'compensation') \
@@ -129,7 +129,7 @@ pub(super) fn creations(parents: RangeInclusive<&str>, at: Timestamp) -> Sql {
     let mut sql = Sql::new(format!(
         "SELECT * FROM (SELECT {}, CASE WHEN action = 'waiting' THEN value END AS value \
          FROM dtask_journal WHERE task_id BETWEEN ",
-        JOURNAL.readable(false)
+        JOURNAL.common_brief()
     ));
     sql.text(*parents.start()).push(" AND ").text(*parents.end()).push(format_args!(
         " ORDER BY task_id DESC, incarnation DESC, run DESC, change DESC LIMIT {CREATION_SCAN}) \

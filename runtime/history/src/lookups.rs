@@ -53,14 +53,10 @@ fn first_of_each(
 }
 
 /// The latest attempt of each task, without its result and log.
-pub(super) fn latest_attempts(
-    task_ids: &[Box<str>],
-    strategy: FilterStrategy,
-    has_details: bool,
-) -> Sql {
+pub(super) fn latest_attempts(task_ids: &[Box<str>], strategy: FilterStrategy) -> Sql {
     // With `=`, PostgreSQL could read the primary key backwards until it reaches the task.
     let latest = "task_id BETWEEN ids.value AND ids.value ORDER BY task_id DESC, id DESC";
-    let columns = super::queries::with_details(ATTEMPTS.readable(false), has_details);
+    let columns = super::queries::with_details(ATTEMPTS.common_brief());
     first_of_each(&columns, ATTEMPTS.name, latest, task_ids, strategy)
 }
 

@@ -17,13 +17,13 @@ const LATEST: &str = "scheduled_for DESC, task_id DESC, incarnation DESC, run DE
 /// The latest runs of each task, read from the end of its primary key range. Runs of an earlier
 /// incarnation are filtered after the limit. Before it, PostgreSQL would expect so few rows that it
 /// would read them all.
-pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32, has_moves: bool) -> Sql {
+pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32) -> Sql {
     let mut sql = Sql::new(String::new());
     for (number, task_id) in task_ids.iter().enumerate() {
         let and = if number == 0 { "" } else { " UNION ALL " };
         sql.push(format_args!(
             "{and}SELECT * FROM (SELECT {} FROM runs WHERE task_id = ",
-            run_columns(has_moves)
+            run_columns()
         ));
         sql.text(task_id.clone()).push(" ORDER BY incarnation DESC, run DESC LIMIT ").push(latest);
         sql.push(format_args!(") AS task{number} WHERE incarnation = coalesce(("));
@@ -34,11 +34,11 @@ pub(super) fn latest_runs(task_ids: &[Box<str>], latest: u32, has_moves: bool) -
 }
 
 /// A page of failed, cancelled or skipped runs, newest first, except those that a calendar closed.
-pub(super) fn bad_runs(query: &BadRunQuery, has_moves: bool) -> Sql {
+pub(super) fn bad_runs(query: &BadRunQuery) -> Sql {
     union(LATEST, query.limit, &query.statuses, |sql, status| {
         sql.push(format_args!(
             "SELECT {} FROM runs WHERE {UNSUCCESSFUL} AND status = ",
-            run_columns(has_moves)
+            run_columns()
         ));
         sql.text(word(&STATUSES, status));
         if *status == TaskStatus::Skipped {
@@ -63,16 +63,11 @@ pub(super) fn bad_runs(query: &BadRunQuery, has_moves: bool) -> Sql {
 }
 
 /// Statistics by hour or by minute. Sums are cast, since PostgreSQL's are wider than their columns.
-/// `is_migrated` says whether the database counts first attempts.
-pub(super) fn hours(query: &StatsQuery, is_migrated: bool) -> Sql {
+pub(super) fn hours(query: &StatsQuery) -> Sql {
     let by = grouping(query);
     let mut sql = Sql::new(format!("SELECT {by}"));
-    for column in ["count", "wait", "run"] {
+    for column in ["count", "wait", "run", "first_attempts", "first_wait"] {
         sql.push(format_args!(", CAST(sum({column}) AS bigint) AS {column}"));
-    }
-    for column in ["first_attempts", "first_wait"] {
-        let value = if is_migrated { column } else { "0" };
-        sql.push(format_args!(", CAST(sum({value}) AS bigint) AS {column}"));
     }
     let table = if query.by_minute { MINUTES.name } else { HOURS.name };
     sql.push(format_args!(", max(run_max) AS run_max FROM {table} WHERE "));

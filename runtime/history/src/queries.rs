@@ -28,10 +28,10 @@ pub(super) fn claim() -> Sql {
     Sql::new("SELECT cluster_id, epoch FROM dtask_cursor WHERE one = 1")
 }
 
-/// Adds `details` to a list of columns of `execution_logs`, if the database has it. In SQLite it is
-/// behind the large columns, but a NULL is read from the row's header.
-pub(super) fn with_details(columns: String, has_details: bool) -> String {
-    if has_details { columns + ", details" } else { columns }
+/// Adds `details` to a list of columns of `execution_logs`. In SQLite it is behind the large
+/// columns, but a NULL is read from the row's header.
+pub(super) fn with_details(columns: String) -> String {
+    columns + ", details"
 }
 
 /// The newest incarnation of a task, unless it was deleted.
@@ -54,21 +54,18 @@ pub(super) fn deleted_task(id: &str) -> Sql {
 /// Finds a gap after the row of [`task`]. Gaps for rejected rows do not count, because
 /// `dtask_rejected` says which task each of them affects. Nor does that of a restore, because the
 /// restored cluster continues from these rows.
-pub(super) fn gap_after(id: &str, has_rejected: bool) -> Sql {
+pub(super) fn gap_after(id: &str) -> Sql {
     let mut sql = Sql::new(
         "SELECT gaps.first FROM tasks JOIN dtask_gaps gaps ON gaps.last > tasks.change \
          WHERE NOT deleted AND id = ",
     );
     sql.text(id);
-    if has_rejected {
-        sql.push(format_args!(" AND NOT {IS_REJECTED_ROW} AND NOT {IS_RESTORE}"));
-    }
-    sql.push(" LIMIT 1");
+    sql.push(format_args!(" AND NOT {IS_REJECTED_ROW} AND NOT {IS_RESTORE} LIMIT 1"));
     sql
 }
 
-pub(super) fn execution(token: Token, has_details: bool) -> Sql {
-    let columns = with_details(ATTEMPTS.common(), has_details);
+pub(super) fn execution(token: Token) -> Sql {
+    let columns = with_details(ATTEMPTS.common());
     let mut sql = Sql::new(format!("SELECT {columns} FROM execution_logs WHERE id = "));
     sql.bind(SqlValue::Number(signed(token.0)));
     sql
@@ -89,8 +86,8 @@ fn of_task(sql: &mut Sql, id: &str) {
 }
 
 /// The latest execution of a task, or of one of its runs.
-pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>, has_details: bool) -> Sql {
-    let columns = with_details(ATTEMPTS.common(), has_details);
+pub(super) fn latest_execution(task_id: &str, run: Option<RunNumber>) -> Sql {
+    let columns = with_details(ATTEMPTS.common());
     let mut sql = Sql::new(format!("SELECT {columns} FROM execution_logs WHERE "));
     of_task(&mut sql, task_id);
     if let Some(run) = run {
@@ -107,13 +104,13 @@ pub(super) fn opened(token: Token) -> Sql {
     sql
 }
 
-/// The columns of a run, with `moved_from` if the database has that column.
-pub(super) fn run_columns(has_moves: bool) -> String {
-    format!("{}, {} AS moved_from", RUNS.common(), if has_moves { "moved_from" } else { "NULL" })
+/// The columns of a run, without its own payload.
+pub(super) fn run_columns() -> String {
+    RUNS.common() + ", moved_from"
 }
 
-pub(super) fn runs(query: RunQuery, has_moves: bool) -> Sql {
-    let mut sql = Sql::new(format!("SELECT {} FROM runs WHERE ", run_columns(has_moves)));
+pub(super) fn runs(query: RunQuery) -> Sql {
+    let mut sql = Sql::new(format!("SELECT {} FROM runs WHERE ", run_columns()));
     of_task(&mut sql, &query.task_id);
     let (beyond, direction) = keyset_order(query.newest_first);
     if let Some((incarnation, run)) = query.after {
@@ -133,8 +130,8 @@ pub(super) fn runs(query: RunQuery, has_moves: bool) -> Sql {
 }
 
 /// One run with its own payload.
-pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber, has_moves: bool) -> Sql {
-    let columns = run_columns(has_moves);
+pub(super) fn run(task_id: &str, incarnation: u64, run: RunNumber) -> Sql {
+    let columns = run_columns();
     let mut sql = Sql::new(format!(
         "SELECT {columns}, payload_type, payload_queue, payload, \
          length(payload) AS payload_bytes FROM runs WHERE task_id = "
@@ -338,13 +335,9 @@ fn later(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> 
 }
 
 /// A page of executions, without their output.
-pub(super) fn execution_page(
-    query: &ExecutionQuery,
-    strategy: FilterStrategy,
-    has_details: bool,
-) -> Sql {
+pub(super) fn execution_page(query: &ExecutionQuery, strategy: FilterStrategy) -> Sql {
     // In SQLite, `ready_at` is behind the large columns, so reading it would slow the list.
-    let columns = with_details(ATTEMPTS.readable(false), has_details);
+    let columns = with_details(ATTEMPTS.common_brief());
     let outcomes: Vec<_> = query.outcomes.iter().map(|o| word(&OUTCOMES, o)).collect();
     let arms: Vec<_> = one_or_each(&outcomes).collect();
     let (_, direction) = keyset_order(query.newest_first);

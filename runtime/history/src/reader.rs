@@ -24,7 +24,8 @@ use tokio::sync::oneshot;
 
 pub(super) use backend::{QueryResult, QueryResults, ReadBackend, RowSet};
 
-use self::schema::KnownSchema;
+use self::run::Schema;
+use self::schema::SchemaCheck;
 use super::columns::{Columns, number};
 use super::spans::FilterStrategy;
 use super::sql::Sql;
@@ -35,9 +36,9 @@ use super::{
 };
 use crate::read::{
     AuditQuery, AuditRow, BadRunQuery, ChangeEvents, ExecutionQuery, ExpiredTasks, HistoryRead,
-    HistoryTask, HistoryUnavailable, JournalChildQuery, JournalQuery, QueryFuture, QueryGate,
-    RejectedQuery, RejectedRow, ResentId, RunQuery, SearchPosition, StatsQuery, StatsRow,
-    TaskQuery, TaskSummary, TimeWindow, WaitCount,
+    HistoryTask, JournalChildQuery, JournalQuery, QueryFuture, QueryGate, RejectedQuery,
+    RejectedRow, ResentId, RunQuery, SearchPosition, StatsQuery, StatsRow, TaskQuery, TaskSummary,
+    TimeWindow, WaitCount,
 };
 
 const COVERS_POLL: Duration = Duration::from_millis(10);
@@ -49,6 +50,7 @@ const COVERS_POLL_MAX: Duration = Duration::from_millis(100);
 pub struct HistoryReader<S> {
     source: S,
     shared: Arc<ReaderShared>,
+    schema: Arc<SchemaCheck>,
     gate: Option<QueryGate>,
 }
 
@@ -67,7 +69,6 @@ struct ReaderShared {
     /// Owns the timers and connections, whichever runtime calls the reader. It is shut down in the
     /// background, because a runtime cannot be dropped inside another.
     runtime: Option<Runtime>,
-    schema: KnownSchema,
 }
 
 impl<S: ReadBackend> HistoryReader<S> {
@@ -82,8 +83,8 @@ impl<S: ReadBackend> HistoryReader<S> {
             let _inside = runtime.enter();
             source()
         };
-        let shared = Arc::new(ReaderShared { runtime: Some(runtime), schema: Default::default() });
-        Ok(Self { source, shared, gate: None })
+        let shared = Arc::new(ReaderShared { runtime: Some(runtime) });
+        Ok(Self { source, shared, schema: Arc::default(), gate: None })
     }
 }
 
@@ -98,7 +99,7 @@ impl Drop for ReaderShared {
 impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     fn with_gate(&self, gate: QueryGate) -> Option<Arc<dyn HistoryRead>> {
         let (source, shared) = (self.source.clone(), self.shared.clone());
-        Some(Arc::new(Self { source, shared, gate: Some(gate) }))
+        Some(Arc::new(Self { source, shared, schema: self.schema.clone(), gate: Some(gate) }))
     }
 
     fn covers(&self, number: u64, within: Duration) -> BoxFuture<'_, bool> {
@@ -123,12 +124,14 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn claim(&self) -> QueryFuture<'_, Option<(ClusterId, u64)>> {
-        let claim = |row: &dyn Columns| {
+        let claim = |row: &dyn Columns| -> sqlx::Result<_> {
             let cluster = row.text("cluster_id")?.and_then(claim::read_cluster);
             Ok(cluster.zip(row.number("epoch")?.map(i64::unsigned_abs)))
         };
-        let claim = self.first(queries::claim(), claim);
-        Box::pin(async move { Ok(claim.await?.flatten()) })
+        // A restore must know whose database this is before it migrates it.
+        self.several_on(Schema::Any, vec![queries::claim()], move |tables| {
+            tables.iter().flatten().next().map_or(Ok(None), |row| claim(&**row))
+        })
     }
 
     fn task<'a>(&'a self, id: &'a str) -> QueryFuture<'a, Option<TaskView>> {
@@ -145,20 +148,18 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         with_execution: bool,
     ) -> QueryFuture<'a, HistoryTask> {
         Box::pin(async move {
-            let with_losses = self.has_rejected().await?;
-            let has_details = with_execution && self.has_details().await?;
             let of_task = RejectedQuery::OfTask { id: id.into(), run: None };
             let wanted = [
                 Some(Sql::new(queries::THROUGH)),
-                with_losses.then(|| losses::losses(&of_task)),
+                Some(losses::losses(&of_task)),
                 Some(queries::task(id)),
-                with_execution.then(|| queries::latest_execution(id, None, has_details)),
+                with_execution.then(|| queries::latest_execution(id, None)),
             ];
             let decode = move |tables: Vec<RowSet>| -> sqlx::Result<HistoryTask> {
                 let mut tables = tables.into_iter();
                 let mut next = || tables.next().unwrap_or_default();
                 let through = next().first().map(|row| row.number("through")).transpose()?;
-                let losses = if with_losses { next() } else { RowSet::new() };
+                let losses = next();
                 let losses = losses.iter().map(|row| rows::loss(&**row));
                 Ok(HistoryTask {
                     through: through.flatten().map(i64::unsigned_abs),
@@ -183,18 +184,13 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
 
     fn is_before_gap<'a>(&'a self, id: &'a str) -> QueryFuture<'a, bool> {
         Box::pin(async move {
-            let gap = queries::gap_after(id, self.has_rejected().await?);
+            let gap = queries::gap_after(id);
             Ok(self.first(gap, |row| row.number("first")).await?.is_some())
         })
     }
 
     fn rejected_rows(&self, query: RejectedQuery) -> QueryFuture<'_, Vec<RejectedRow>> {
-        Box::pin(async move {
-            if !self.has_rejected().await? {
-                return Ok(Vec::new());
-            }
-            self.all(losses::losses(&query), rows::loss).await
-        })
+        self.all(losses::losses(&query), rows::loss)
     }
 
     fn status_counts(&self, queue: &str) -> QueryFuture<'_, Vec<(TaskStatus, u64)>> {
@@ -210,11 +206,8 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn latest_attempts(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<AttemptRow>> {
-        Box::pin(async move {
-            let query =
-                lookups::latest_attempts(&task_ids, S::FILTER_STRATEGY, self.has_details().await?);
-            self.all(query, rows::attempt_brief).await
-        })
+        let query = lookups::latest_attempts(&task_ids, S::FILTER_STRATEGY);
+        self.all(query, rows::attempt_brief)
     }
 
     fn tasks(&self, query: TaskQuery) -> QueryFuture<'_, Vec<TaskView>> {
@@ -234,9 +227,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     }
 
     fn runs(&self, query: RunQuery) -> QueryFuture<'_, Vec<RunRow>> {
-        Box::pin(async move {
-            self.all(queries::runs(query, self.has_moves().await?), rows::moved_run).await
-        })
+        self.all(queries::runs(query), rows::moved_run)
     }
 
     fn run<'a>(
@@ -245,23 +236,17 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         incarnation: u64,
         run: RunNumber,
     ) -> QueryFuture<'a, Option<RunRow>> {
-        Box::pin(async move {
-            let query = queries::run(task_id, incarnation, run, self.has_moves().await?);
-            self.first(query, rows::run_with_payload).await
-        })
+        let query = queries::run(task_id, incarnation, run);
+        self.first(query, rows::run_with_payload)
     }
 
     fn latest_runs(&self, task_ids: Vec<Box<str>>, latest: u32) -> QueryFuture<'_, Vec<RunRow>> {
-        Box::pin(async move {
-            let query = overviews::latest_runs(&task_ids, latest, self.has_moves().await?);
-            self.all(query, rows::moved_run).await
-        })
+        let query = overviews::latest_runs(&task_ids, latest);
+        self.all(query, rows::moved_run)
     }
 
     fn bad_runs(&self, query: BadRunQuery) -> QueryFuture<'_, Vec<RunRow>> {
-        Box::pin(async move {
-            self.all(overviews::bad_runs(&query, self.has_moves().await?), rows::moved_run).await
-        })
+        self.all(overviews::bad_runs(&query), rows::moved_run)
     }
 
     fn labels(&self, task_ids: Vec<Box<str>>) -> QueryFuture<'_, Vec<TaskSummary>> {
@@ -277,10 +262,8 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
 
     fn audit(&self, query: AuditQuery) -> QueryFuture<'_, Vec<AuditRow>> {
         Box::pin(async move {
-            let own = audit::page(&query, self.has_waits().await?, self.has_audit_copies().await?);
-            let bulk = self.has_bulk().await?.then(|| audit::bulk_page(&query));
-            let mut rows =
-                self.all_of([own].into_iter().chain(bulk).collect(), rows::audit_entry).await?;
+            let pages = vec![audit::page(&query), audit::bulk_page(&query)];
+            let mut rows = self.all_of(pages, rows::audit_entry).await?;
             rows.sort_by_key(|row| std::cmp::Reverse((row.at, row.change)));
             rows.truncate(query.limit as usize);
             Ok(rows)
@@ -339,31 +322,18 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
     fn waits(&self, line: &str, window: TimeWindow) -> QueryFuture<'_, Vec<WaitRow>> {
         let query = timeline::waits(line, window);
         Box::pin(async move {
-            if !self.has_waits().await? {
-                return Ok(Vec::new());
-            }
             let rows = self.all(query, waits::decode).await?;
             Ok(timeline::in_order(rows, window, |row| (row.entry.at, row.number)))
         })
     }
 
     fn journal(&self, query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
-        Box::pin(async move {
-            if !self.has_journal().await? {
-                return Ok(Vec::new());
-            }
-            let page = durable::page(&query, self.has_journal_level_4().await?);
-            self.all(page, move |row| durable::decode(row, query.with_values)).await
-        })
+        let page = durable::page(&query);
+        self.all(page, move |row| durable::decode(row, query.with_values))
     }
 
     fn journal_waits(&self, query: JournalQuery) -> QueryFuture<'_, Vec<JournalRow>> {
-        Box::pin(async move {
-            if !self.has_journal().await? {
-                return Ok(Vec::new());
-            }
-            self.all(durable::waits(&query), |row| durable::decode(row, false)).await
-        })
+        self.all(durable::waits(&query), |row| durable::decode(row, false))
     }
 
     fn journal_child(&self, query: JournalChildQuery) -> QueryFuture<'_, Vec<JournalRow>> {
@@ -391,9 +361,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
 
     fn journal_has_gap(&self, query: JournalQuery, created_at: Timestamp) -> QueryFuture<'_, bool> {
         let gap = durable::gap(&query, created_at);
-        Box::pin(async move {
-            Ok(self.has_journal().await? && self.first(gap, |_| Ok(())).await?.is_some())
-        })
+        Box::pin(async move { Ok(self.first(gap, |_| Ok(())).await?.is_some()) })
     }
 
     fn run_attempts(
@@ -407,10 +375,7 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         let task_id = task_id.to_owned();
         Box::pin(async move {
             let run = timeline::RunKey { task_id: &task_id, incarnation, run };
-            let times = if self.has_waits().await? { ", ready_at" } else { "" };
-            let columns = ATTEMPTS.readable(false) + times;
-            let columns = queries::with_details(columns, self.has_details().await?);
-            let query = timeline::run_attempts(run, latest, limit, &columns);
+            let query = timeline::run_attempts(run, latest, limit, &ATTEMPTS.brief());
             let mut attempts = self.all(query, rows::timed_attempt).await?;
             attempts.reverse();
             Ok(attempts)
@@ -419,39 +384,20 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
 
     fn gaps(&self, limit: u32) -> QueryFuture<'_, Vec<RangeInclusive<u64>>> {
         let gap = |row: &dyn Columns| Ok(number(row, "first")?..=number(row, "last")?);
-        Box::pin(
-            async move { self.all(timeline::gaps(limit, self.has_rejected().await?), gap).await },
-        )
+        self.all(timeline::gaps(limit), gap)
     }
 
     fn stats(&self, query: StatsQuery) -> QueryFuture<'_, Vec<StatsRow>> {
-        Box::pin(async move {
-            let is_migrated = self.has_minutes().await?;
-            if query.by_minute && !is_migrated {
-                let why =
-                    "it has no statistics by minute until an upgraded node has been the leader";
-                return Err(HistoryUnavailable(why.into()));
-            }
-            self.all(overviews::hours(&query, is_migrated), move |row| rows::hour(row, &query))
-                .await
-        })
+        self.all(overviews::hours(&query), move |row| rows::hour(row, &query))
     }
 
     fn wait_counts(&self, query: StatsQuery) -> QueryFuture<'_, Vec<WaitCount>> {
-        Box::pin(async move {
-            if !self.has_wait_counts().await? {
-                return Ok(Vec::new());
-            }
-            self.all(overviews::wait_counts(&query), move |row| rows::wait_count(row, &query)).await
-        })
+        self.all(overviews::wait_counts(&query), move |row| rows::wait_count(row, &query))
     }
 
     fn executions(&self, query: ExecutionQuery) -> QueryFuture<'_, Vec<AttemptRow>> {
-        Box::pin(async move {
-            let page =
-                queries::execution_page(&query, S::FILTER_STRATEGY, self.has_details().await?);
-            self.all(page, rows::attempt_brief).await
-        })
+        let page = queries::execution_page(&query, S::FILTER_STRATEGY);
+        self.all(page, rows::attempt_brief)
     }
 
     fn page_end(&self, query: ExecutionQuery) -> QueryFuture<'_, Option<Token>> {
@@ -467,16 +413,12 @@ impl<S: ReadBackend> HistoryRead for HistoryReader<S> {
         task_id: &'a str,
         run: Option<RunNumber>,
     ) -> QueryFuture<'a, Option<AttemptRow>> {
-        Box::pin(async move {
-            let query = queries::latest_execution(task_id, run, self.has_details().await?);
-            self.first(query, rows::attempt).await
-        })
+        let query = queries::latest_execution(task_id, run);
+        self.first(query, rows::attempt)
     }
 
     fn execution(&self, token: Token) -> QueryFuture<'_, Option<AttemptRow>> {
-        Box::pin(async move {
-            self.first(queries::execution(token, self.has_details().await?), rows::attempt).await
-        })
+        self.first(queries::execution(token), rows::attempt)
     }
 
     fn changes(&self, after: u64) -> QueryFuture<'_, Option<ChangeEvents>> {

@@ -110,7 +110,7 @@ pub(super) fn attempt(row: &dyn Columns) -> Result<AttemptRow> {
 /// A row of `execution_logs` without its result and log tail, but with `ready_at`.
 pub(super) fn timed_attempt(row: &dyn Columns) -> Result<AttemptRow> {
     let mut timed = attempt_brief(row)?;
-    timed.view.ready_at = if_selected(row.time("ready_at"))?;
+    timed.view.ready_at = row.time("ready_at")?;
     Ok(timed)
 }
 

@@ -239,13 +239,12 @@ impl TableSchema {
         self.names(|column| column.kind != Bytes)
     }
 
-    /// The columns without blobs, and with the rare ones only if the database has been migrated.
-    pub(super) fn readable(&self, is_migrated: bool) -> String {
-        self.names(|column| column.kind != Bytes && (is_migrated || !column.rare))
+    /// The columns that are neither blobs nor rare.
+    pub(super) fn common_brief(&self) -> String {
+        self.names(|column| column.kind != Bytes && !column.rare)
     }
 
-    /// The columns that are not rare. Reads of runs and attempts select these, so they also work
-    /// before the leader has migrated the database.
+    /// The columns that are not rare.
     pub(super) fn common(&self) -> String {
         self.names(|column| !column.rare)
     }

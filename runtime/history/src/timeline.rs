@@ -23,18 +23,16 @@ pub(super) fn audit(
     target: &str,
     actions: &[AuditAction],
     window: TimeWindow,
-    is_migrated: bool,
-    has_copies: bool,
     strategy: FilterStrategy,
 ) -> Sql {
     let names: Vec<_> = actions.iter().map(|action| action.name()).collect();
-    let columns = AUDIT.readable(is_migrated);
+    let columns = AUDIT.brief();
     // Without statistics, SQLite would read all of the target's entries in the window.
-    let is_hinted = is_migrated && matches!(strategy, FilterStrategy::Spans);
+    let is_hinted = matches!(strategy, FilterStrategy::Spans);
     let hint = if is_hinted { " INDEXED BY dtask_audit_by_act" } else { "" };
     around("act", &names, window, |sql| {
         sql.push(format_args!("SELECT {columns} FROM dtask_audit{hint} WHERE target = "));
-        sql.text(target).push(" AND ").push(super::audit::without_copies(has_copies));
+        sql.text(target).push(" AND ").push(super::audit::WITHOUT_COPIES);
     })
 }
 
@@ -132,16 +130,12 @@ pub(super) fn run_attempts(
 }
 
 /// The latest gaps, without those that stand for a rejected row of one task.
-pub(super) fn gaps(limit: u32, has_rejected: bool) -> Sql {
-    let mut sql = Sql::new("SELECT first, last FROM dtask_gaps");
-    if has_rejected {
-        sql.push(
-            " WHERE NOT EXISTS (SELECT 1 FROM dtask_rejected \
-             WHERE change = first AND change = last AND task_id IS NOT NULL)",
-        );
-    }
-    sql.push(format_args!(" ORDER BY first DESC LIMIT {limit}"));
-    sql
+pub(super) fn gaps(limit: u32) -> Sql {
+    Sql::new(format!(
+        "SELECT first, last FROM dtask_gaps WHERE NOT EXISTS (SELECT 1 FROM dtask_rejected \
+         WHERE change = first AND change = last AND task_id IS NOT NULL) \
+         ORDER BY first DESC LIMIT {limit}"
+    ))
 }
 
 #[cfg(test)]
@@ -179,14 +173,7 @@ mod tests {
 
         let search = "SEARCH dtask_audit USING INDEX dtask_audit_by_act";
         assert_eq!(
-            sqlite_plan(&audit(
-                "t",
-                &[AuditAction::Pause],
-                window,
-                true,
-                true,
-                FilterStrategy::Spans
-            )),
+            sqlite_plan(&audit("t", &[AuditAction::Pause], window, FilterStrategy::Spans)),
             ranges.map(|it| format!("{search} (target=? AND {})", it.replace("line", "act")))
         );
 

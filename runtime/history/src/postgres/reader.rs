@@ -74,26 +74,19 @@ impl PostgresReader {
             ExplainQuery::Found(prefix) => {
                 queries::search_by_prefix(&prefix, None, 51, PostgresBackend::FILTER_STRATEGY)
             }
-            ExplainQuery::Runs(query) => queries::runs(query, true),
-            ExplainQuery::LatestRuns(task_ids, latest) => {
-                overviews::latest_runs(&task_ids, latest, true)
-            }
-            ExplainQuery::BadRuns(query) => overviews::bad_runs(&query, true),
+            ExplainQuery::Runs(query) => queries::runs(query),
+            ExplainQuery::LatestRuns(task_ids, latest) => overviews::latest_runs(&task_ids, latest),
+            ExplainQuery::BadRuns(query) => overviews::bad_runs(&query),
             ExplainQuery::Executions(query) => {
-                queries::execution_page(&query, PostgresBackend::FILTER_STRATEGY, true)
+                queries::execution_page(&query, PostgresBackend::FILTER_STRATEGY)
             }
-            ExplainQuery::Execution(token) => queries::execution(token, true),
+            ExplainQuery::Execution(token) => queries::execution(token),
             ExplainQuery::Opened(token) => queries::opened(token),
-            ExplainQuery::Hours(query) => overviews::hours(&query, true),
+            ExplainQuery::Hours(query) => overviews::hours(&query),
             ExplainQuery::Waits(line, window) => timeline::waits(&line, window),
-            ExplainQuery::AuditAround(target, action, window) => timeline::audit(
-                &target,
-                &[action],
-                window,
-                true,
-                true,
-                PostgresBackend::FILTER_STRATEGY,
-            ),
+            ExplainQuery::AuditAround(target, action, window) => {
+                timeline::audit(&target, &[action], window, PostgresBackend::FILTER_STRATEGY)
+            }
             ExplainQuery::RunAttempts(id, incarnation, run, latest) => timeline::run_attempts(
                 timeline::RunKey { task_id: &id, incarnation, run },
                 Some(latest),

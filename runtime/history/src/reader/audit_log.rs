@@ -19,10 +19,9 @@ impl<S: ReadBackend> HistoryReader<S> {
         if actions.is_empty() {
             return Ok(Vec::new());
         }
-        let (is_migrated, has_copies) = (self.has_waits().await?, self.has_audit_copies().await?);
-        let query =
-            timeline::audit(target, actions, window, is_migrated, has_copies, S::FILTER_STRATEGY);
-        let in_bulk = (actions.contains(&AuditAction::Pause) && self.has_bulk().await?)
+        let query = timeline::audit(target, actions, window, S::FILTER_STRATEGY);
+        let in_bulk = actions
+            .contains(&AuditAction::Pause)
             .then(|| timeline::bulk_audit(target, actions, window, S::FILTER_STRATEGY));
         let queries = [query].into_iter().chain(in_bulk).collect();
         let rows = self.all_of(queries, rows::typed_audit_entry).await?;
@@ -30,9 +29,6 @@ impl<S: ReadBackend> HistoryReader<S> {
     }
 
     pub(super) async fn read_audited_since(&self) -> Result<Option<Timestamp>, HistoryUnavailable> {
-        if !self.has_audit_expiry().await? {
-            return Ok(None);
-        }
         let deleted = self.first(audit::newest_deleted(), |row| time(row, "at")).await?;
         Ok(deleted.map(|at| at.plus_micros(1)))
     }

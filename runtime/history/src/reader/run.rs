@@ -10,6 +10,14 @@ use crate::columns::Columns;
 use crate::read::{HistoryUnavailable, QueryFuture};
 use crate::sql::Sql;
 
+/// The migrations that a query needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Schema {
+    /// Only the first one.
+    Any,
+    Current,
+}
+
 impl<S: ReadBackend> HistoryReader<S> {
     pub(super) fn on_own_threads(&self, read: BoxFuture<'static, ()>) {
         if let Some(runtime) = &self.shared.runtime {
@@ -20,18 +28,24 @@ impl<S: ReadBackend> HistoryReader<S> {
     /// This is not generic, so that the database code is compiled once and not for each query.
     fn spawn_queries(
         &self,
+        schema: Schema,
         queries: Vec<Sql>,
         is_wanted: Weak<()>,
         on_result: Box<dyn FnOnce(QueryResults) + Send>,
     ) {
         let source = self.source.clone();
         let gate = self.gate.clone();
+        let check = self.schema.clone();
+        let run = async move {
+            if schema == Schema::Current {
+                check.require(&source).await?;
+            }
+            source.query_each(queries).await
+        };
         self.on_own_threads(Box::pin(async move {
             let turn = OptionFuture::from(gate.map(|enter| enter()));
             match tokio::time::timeout(S::GATE_WAIT_MAX, turn).await {
-                Ok(_turn) if is_wanted.strong_count() > 0 => {
-                    on_result(source.query_each(queries).await)
-                }
+                Ok(_turn) if is_wanted.strong_count() > 0 => on_result(run.await),
                 Ok(_) => {}
                 Err(_) => on_result(Err(sqlx::Error::PoolTimedOut)),
             }
@@ -64,10 +78,20 @@ impl<S: ReadBackend> HistoryReader<S> {
         queries: Vec<Sql>,
         decode: impl FnOnce(Vec<RowSet>) -> sqlx::Result<T> + Send + 'static,
     ) -> QueryFuture<'static, T> {
+        self.several_on(Schema::Current, queries, decode)
+    }
+
+    pub(super) fn several_on<T: Send + 'static>(
+        &self,
+        schema: Schema,
+        queries: Vec<Sql>,
+        decode: impl FnOnce(Vec<RowSet>) -> sqlx::Result<T> + Send + 'static,
+    ) -> QueryFuture<'static, T> {
         let source = self.source.clone();
         let (sender, receiver) = oneshot::channel();
         let wanted = Arc::new(());
         self.spawn_queries(
+            schema,
             queries,
             Arc::downgrade(&wanted),
             Box::new(move |result| {

@@ -153,7 +153,7 @@ mod tests {
         }
         for page in [
             task_page(&TaskQuery::default(), FilterStrategy::Spans),
-            execution_page(&ExecutionQuery::default(), FilterStrategy::Spans, true),
+            execution_page(&ExecutionQuery::default(), FilterStrategy::Spans),
         ] {
             for large in ["payload", "output", "log_tail"] {
                 assert!(!page.text.contains(large), "{}", page.text);
@@ -231,7 +231,7 @@ mod tests {
     async fn lookups_by_id_use_indexes() {
         use crate::lookups::{latest_attempts, small_tasks};
         let (mut db, strategy) = (empty().await, FilterStrategy::Spans);
-        for query in [latest_attempts(&[], strategy, true), small_tasks(&[], 0, strategy)] {
+        for query in [latest_attempts(&[], strategy), small_tasks(&[], 0, strategy)] {
             let plan = plan(&mut db, query).await;
             let slow = ["SCAN tasks", "SCAN execution_logs", "TEMP B-TREE"];
             assert!(!slow.iter().any(|step| plan.contains(step)), "{plan}");
@@ -255,12 +255,12 @@ mod tests {
             let one = statuses.len() == 1;
             let (from, to) = (Some(Timestamp::default()), Some(Timestamp::MAX));
             let query = BadRunQuery { statuses, from, to, after, limit: 51 };
-            let plan = plan(&mut db, bad_runs(&query, true)).await;
+            let plan = plan(&mut db, bad_runs(&query)).await;
             let index = "SEARCH runs USING INDEX runs_by_status (status=? AND scheduled_for>?";
             assert!(plan.contains(index), "{plan}");
             assert!(!one || !plan.contains("TEMP B-TREE"), "rows come in order:\n{plan}");
         }
-        let plan = plan(&mut db, latest_runs(&["x".into(), "y".into()], 20, true)).await;
+        let plan = plan(&mut db, latest_runs(&["x".into(), "y".into()], 20)).await;
         let key = "SEARCH runs USING PRIMARY KEY (task_id=?)";
         assert_eq!(plan.matches(key).count(), 2, "{plan}");
         assert!(!plan.contains("TEMP B-TREE"), "{plan}");
@@ -286,12 +286,12 @@ mod tests {
             ),
             (ExecutionQuery { after: Some(Token(5)), ..base }, "PRIMARY KEY"),
         ];
-        let latest = plan(&mut db, latest_execution("x", None, true)).await;
+        let latest = plan(&mut db, latest_execution("x", None)).await;
         let index = "SEARCH execution_logs USING INDEX execution_logs_by_task (task_id=?)";
         assert!(latest.starts_with(index), "from the index's end: {latest}");
         assert!(!latest.contains("TEMP B-TREE"), "{latest}");
         for (query, index) in queries {
-            let plan = plan(&mut db, execution_page(&query, FilterStrategy::Spans, true)).await;
+            let plan = plan(&mut db, execution_page(&query, FilterStrategy::Spans)).await;
             assert!(plan.contains(index), "{index} is not used:\n{plan}");
             assert!(!plan.contains("SCAN"), "{plan}");
             assert!(!plan.contains("TEMP B-TREE"), "rows come in order:\n{plan}");

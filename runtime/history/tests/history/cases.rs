@@ -28,7 +28,6 @@ macro_rules! contract_tests {
             failed_statement_rolls_back_its_batch
             rejected_rows_are_recorded_and_all_other_rows_are_stored
             rejected_row_is_no_longer_lost_once_a_later_row_is_stored
-            database_without_the_table_of_rejected_rows_is_readable
             stored_ids_come_with_the_cursor_and_the_losses
             only_a_later_change_replaces_a_row
             pages_cover_all_tasks_in_both_orders
@@ -68,7 +67,7 @@ macro_rules! contract_tests {
             search_for_the_attempts_of_a_run_is_limited
             wait_rows_expire_after_90_days
             rejected_wait_row_is_a_gap_but_a_rejected_task_is_not
-            database_without_wait_rows_is_readable_and_migrates
+            database_of_an_earlier_release_is_unavailable_until_it_is_migrated
             journal_rows_round_trip_in_pages_of_one_run
             journal_has_a_gap_only_if_changes_were_lost_during_its_run
             retention_deletes_a_journal_with_its_run

@@ -76,11 +76,7 @@ pub(crate) async fn journal_rows_round_trip_in_pages_of_one_run<B: Backend>() {
     assert_eq!(reader.journal(rest.clone()).await, Ok(own[4..].to_vec()));
     assert_eq!(numbers(&reader, JournalQuery { limit: 2, ..rest }).await, [5, 6]);
     own.iter_mut().for_each(|row| row.change.value.clear());
-    assert_eq!(reader.journal(JournalQuery { with_values: false, ..all.clone() }).await, Ok(own));
-
-    db.backend.execute("DROP TABLE dtask_journal").await;
-    assert_eq!(db.reader().journal(all.clone()).await, Ok(Vec::new()));
-    assert_eq!(db.reader().journal_has_gap(all, at(0)).await, Ok(false));
+    assert_eq!(reader.journal(JournalQuery { with_values: false, ..all }).await, Ok(own));
 }
 
 pub(crate) async fn journal_has_a_gap_only_if_changes_were_lost_during_its_run<B: Backend>() {

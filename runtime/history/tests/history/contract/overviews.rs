@@ -214,9 +214,8 @@ pub(crate) async fn a_namespace_has_the_rows_of_its_queues_and_no_others<B: Back
     assert_eq!(Vec::from_iter(rows.iter().map(|it| &*it.queue)), queues[..2]);
 }
 
-/// Checks that migrations backfill the same statistics that the writer produces, and that the
-/// database is readable between them. `inserts` come from the migration that created `dtask_hours`,
-/// and `minutes` is the migration that added `dtask_minutes`.
+/// Checks that migrations backfill the same statistics that the writer produces. `inserts` come
+/// from the migration that created `dtask_hours`, and `minutes` is the one that added `dtask_minutes`.
 pub(crate) async fn check_stats_backfill<B: Backend>(
     inserts: [&'static str; 2],
     minutes: &'static str,
@@ -235,17 +234,10 @@ pub(crate) async fn check_stats_backfill<B: Backend>(
     ] {
         db.backend.execute(undo).await;
     }
-    let reader = db.reader();
-    assert_eq!(hourly_stats(&reader, true).await, []);
-    for insert in inserts {
-        db.backend.execute(insert).await;
-    }
-    let old = |row: &StatsRow| StatsRow { first_attempts: 0, first_wait_ms: 0, ..row.clone() };
-    assert_eq!(hourly_stats(&reader, true).await, Vec::from_iter(written.iter().map(old)));
-    assert!(reader.stats(by_minute(None)).await.is_err(), "missing minutes are not empty ones");
-    for statement in minutes.split_terminator(";\n") {
+    for statement in inserts.into_iter().chain(minutes.split_terminator(";\n")) {
         db.backend.execute(statement).await;
     }
+    let reader = db.reader();
     assert_eq!(hourly_stats(&reader, true).await, written);
     assert_eq!(reader.stats(by_minute(None)).await, Ok(written_minutes));
 }

@@ -85,13 +85,3 @@ pub(crate) async fn rejected_row_is_no_longer_lost_once_a_later_row_is_stored<B:
         assert_eq!(losses.len(), usize::from(is_lost), "after change {change}");
     }
 }
-
-/// During a rolling upgrade, the leader may run a release that does not create the table.
-pub(crate) async fn database_without_the_table_of_rejected_rows_is_readable<B: Backend>() {
-    let mut db = Database::<B>::fresh().await;
-    db.writer.store(&db.task_batch(1, 2)).await.expect("stored");
-    db.backend.execute("DROP TABLE dtask_rejected").await;
-    let reader = db.reader();
-    assert_eq!(reader.rejected_rows(of_task("task-000001")).await, Ok(Vec::new()));
-    assert_eq!(reader.is_before_gap("task-000001").await, Ok(false));
-}

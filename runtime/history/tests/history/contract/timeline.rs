@@ -244,8 +244,9 @@ pub(crate) async fn rejected_wait_row_is_a_gap_but_a_rejected_task_is_not<B: Bac
     assert_eq!(db.reader().gaps(1).await.expect("readable").len(), 1);
 }
 
-/// During a rolling upgrade, the leader may run a release that lacks the migration.
-pub(crate) async fn database_without_wait_rows_is_readable_and_migrates<B: Backend>() {
+pub(crate) async fn database_of_an_earlier_release_is_unavailable_until_it_is_migrated<
+    B: Backend,
+>() {
     let mut db = Database::<B>::fresh().await;
     let pause = audit_row(2, 1, AuditAction::Pause, "t");
     let (tasks, attempts) = (vec![one_shot(1)], vec![attempt_of(1, 1)]);
@@ -270,24 +271,32 @@ pub(crate) async fn database_without_wait_rows_is_readable_and_migrates<B: Backe
         db.backend.execute(statement).await;
     }
     let (reader, all) = (db.reader(), window(0, 9, 9));
-    let check = async |waits: &[WaitRow]| {
-        assert_eq!(reader.waits("a", all).await.expect("readable"), waits);
-        assert_eq!(reader.audited_since().await, Ok(None));
-        let pauses = reader.audit_around("t", &[AuditAction::Pause], all).await;
-        assert_eq!(pauses, Ok(vec![pause.clone()]));
-        let page = reader.audit(AuditQuery { limit: 9, ..AuditQuery::default() }).await;
-        assert_eq!(page.expect("readable").len(), 1);
-        let first = attempt_of(1, 1);
-        assert_eq!(reader.execution(Token(1)).await, Ok(Some(first.clone())));
-        assert_eq!(reader.latest_execution("task-000001", None).await, Ok(Some(first.clone())));
-        let list = reader.executions(ExecutionQuery { limit: 9, ..ExecutionQuery::default() });
-        assert_eq!(list.await, Ok(vec![first.clone()]));
-        let of_run = reader.run_attempts("task-000001", 1, RunNumber(1), None, 9);
-        assert_eq!(of_run.await, Ok(vec![first]));
-    };
-    check(&[]).await;
+    let refusals = [
+        reader.waits("a", all).await.map(drop),
+        reader.task("task-000001").await.map(drop),
+        reader.execution(Token(1)).await.map(drop),
+    ];
+    for refusal in refusals {
+        let error = refusal.expect_err("it lacks migrations").to_string();
+        assert!(error.contains("has not created or migrated its tables"), "{error}");
+    }
+    // A restore reads this before it migrates.
+    assert_eq!(reader.claim().await, Ok(Some((CLUSTER, db.cursor.epoch))));
+
     db.writer.open(CLUSTER).await.expect("migrates");
     let batch = HistoryBatch { waits: vec![line_row(3, 1, "a", None)], ..db.batch(2, 3) };
     db.writer.store(&batch).await.expect("stored");
-    check(&batch.waits).await;
+    assert_eq!(reader.waits("a", all).await, Ok(batch.waits));
+    assert_eq!(reader.audited_since().await, Ok(None));
+    let pauses = reader.audit_around("t", &[AuditAction::Pause], all).await;
+    assert_eq!(pauses, Ok(vec![pause]));
+    let page = reader.audit(AuditQuery { limit: 9, ..AuditQuery::default() }).await;
+    assert_eq!(page.expect("readable").len(), 1);
+    let first = attempt_of(1, 1);
+    assert_eq!(reader.execution(Token(1)).await, Ok(Some(first.clone())));
+    assert_eq!(reader.latest_execution("task-000001", None).await, Ok(Some(first.clone())));
+    let list = reader.executions(ExecutionQuery { limit: 9, ..ExecutionQuery::default() });
+    assert_eq!(list.await, Ok(vec![first.clone()]));
+    let of_run = reader.run_attempts("task-000001", 1, RunNumber(1), None, 9);
+    assert_eq!(of_run.await, Ok(vec![first]));
 }
