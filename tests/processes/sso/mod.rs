@@ -191,7 +191,7 @@ fn logins_through_a_mock_provider() -> Result<()> {
         ("GitHub Actions", providers::github_actions),
         ("Kubernetes", providers::kubernetes),
         ("client_secret_post", providers::secret_can_be_sent_in_the_body),
-        ("client_id in the body", providers::provider_can_need_the_client_id_twice),
+        ("client_id in the body", providers::refusal_of_basic_credentials_names_the_other_method),
         ("own signing key", providers::application_can_have_its_own_key),
         ("API server", providers::keys_come_from_an_api_server),
         // This one replaces the key that the others sign with.

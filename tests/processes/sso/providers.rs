@@ -261,11 +261,12 @@ pub(crate) fn secret_can_be_sent_in_the_body(site: &Site, mock: &MockProvider) -
     check_logins((site, mock), "post-only", &person("alice"), &[(json!({}), Ok("operate"))])
 }
 
-pub(crate) fn provider_can_need_the_client_id_twice(
+pub(crate) fn refusal_of_basic_credentials_names_the_other_method(
     site: &Site,
     mock: &MockProvider,
 ) -> Result<()> {
-    check_logins((site, mock), "id-in-body", &person("alice"), &[(json!({}), Ok("operate"))])
+    let refused = (json!({}), Err("client_secret_post"));
+    check_logins((site, mock), "id-in-body", &person("alice"), &[refused])
 }
 
 pub(crate) fn application_can_have_its_own_key(site: &Site, mock: &MockProvider) -> Result<()> {

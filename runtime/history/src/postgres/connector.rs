@@ -140,15 +140,16 @@ impl Connector {
         Ok((connection, status))
     }
 
-    /// Logs in as libpq would. If the server refuses, tries the URL as earlier releases read it.
     async fn log_in(&self, server: &Server, address: &Address) -> Result<(Transport, Greeting)> {
-        let logins = &self.url.settings.logins;
-        match (self.negotiate(server, address, &logins[0]).await, logins.get(1)) {
-            (Err(error), Some(former)) if error.is::<LoginRefusal>() => {
-                self.negotiate(server, address, former).await.map_err(|_| error)
+        let login = &self.url.settings.login;
+        let texts = [Some(&login.user), Some(&login.database), login.password.as_ref()];
+        let has_plus = texts.into_iter().flatten().any(|text| text.contains('+'));
+        self.negotiate(server, address, login).await.map_err(|error| {
+            match has_plus && error.is::<LoginRefusal>() {
+                true => error.context("the login failed (write a space in the URL as %20)"),
+                false => error,
             }
-            (outcome, _) => outcome,
-        }
+        })
     }
 
     /// With `sslmode=allow` and `prefer`, tries the other kind of connection if a rule of the server

@@ -26,7 +26,7 @@ pub struct Destination {
 }
 
 pub fn destination(url: &PostgresUrl) -> Destination {
-    let (settings, login) = (&url.settings, &url.settings.logins[0]);
+    let (settings, login) = (&url.settings, &url.settings.login);
     Destination {
         servers: settings.servers.iter().map(|it| (it.host.clone(), it.port)).collect(),
         user: login.user.clone(),
@@ -52,7 +52,7 @@ pub async fn log_in(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
 ) -> Result<Vec<u8>> {
     let mut transport = Transport { stream: Box::new(stream), certificate: None };
-    let (server, login) = (&url.settings.servers[0], &url.settings.logins[0]);
+    let (server, login) = (&url.settings.servers[0], &url.settings.login);
     Ok(login::log_in(&mut transport, &url.settings, server, login).await?.messages)
 }
 

@@ -45,15 +45,6 @@ const KNOWN: [(&str, Option<&str>); 28] = [
     ("user", Some("PGUSER")),
 ];
 
-/// The spellings of sqlx, which earlier releases accepted.
-const ALIASES: [(&str, &str); 5] = [
-    ("ssl-mode", "sslmode"),
-    ("ssl-root-cert", "sslrootcert"),
-    ("ssl-ca", "sslrootcert"),
-    ("ssl-cert", "sslcert"),
-    ("ssl-key", "sslkey"),
-];
-
 /// `sslkey` may hold the private key itself instead of its path.
 const SECRET: [&str; 3] = ["password", "sslpassword", "sslkey"];
 
@@ -67,8 +58,6 @@ pub(super) struct Parameters {
 
 struct ParameterValue {
     text: String,
-    /// The text that [`Parameter::form_value`] describes.
-    form_text: String,
     /// The environment variable that it came from.
     variable: Option<&'static str>,
 }
@@ -78,14 +67,14 @@ impl Parameters {
     pub(super) fn collect(url: Vec<Parameter>, environment: Environment<'_>) -> Result<Self> {
         let mut parameters = Self::default();
         let service = url.iter().rfind(|it| it.name == "service").map(|it| it.value.clone());
-        // As in earlier releases, the URL's `options` add to these instead of replacing them.
+        // Unlike in libpq, the URL's `options` add to these instead of replacing them.
         let options = environment("PGOPTIONS").map(|options| ("options".to_owned(), options));
         let service = match service.or_else(|| environment("PGSERVICE")) {
             Some(name) if !name.is_empty() => files::service(&name, environment)?,
             Some(_) | None => Vec::new(),
         };
         for (name, value) in options.into_iter().chain(service) {
-            parameters.add(Parameter { name, form_value: value.clone(), value })?;
+            parameters.add(Parameter { name, value })?;
         }
         for parameter in url {
             parameters.add(parameter)?;
@@ -96,14 +85,22 @@ impl Parameters {
             if let Some(text) = variable.and_then(environment).filter(|text| !text.is_empty())
                 && !(name == "hostaddr" && has_host)
             {
-                let value = ParameterValue { form_text: text.clone(), text, variable };
+                let value = ParameterValue { text, variable };
                 parameters.values.entry(name).or_insert(value);
             }
         }
         if environment("PGREQUIRESSL").is_some_and(|value| value.starts_with('1'))
             && parameters.get("sslmode").is_none()
         {
-            parameters.set("sslmode", "require".to_owned(), "require".to_owned());
+            parameters.set("sslmode", "require".to_owned());
+        }
+        // A missing file of this kind can turn a check off instead of failing the connection.
+        for name in ["sslrootcert", "sslcrl"] {
+            let path = parameters.get(name).unwrap_or_default();
+            ensure!(
+                Path::new(path).exists() || !Path::new(&path.replace('+', " ")).exists(),
+                "the file in {name} does not exist, because `+` is not a space; write a space as %20"
+            );
         }
         for variable in ["PGSSLCRLDIR", "PGREQUIREPEER"] {
             if environment(variable).is_some_and(|value| !value.is_empty()) {
@@ -113,7 +110,7 @@ impl Parameters {
         Ok(parameters)
     }
 
-    fn add(&mut self, Parameter { name, value, form_value }: Parameter) -> Result<()> {
+    fn add(&mut self, Parameter { name, value }: Parameter) -> Result<()> {
         let shown = shown_name(&name, &value);
         ensure!(
             matches!(&*name, "password" | "sslpassword") || !value.contains("sslmode="),
@@ -121,17 +118,17 @@ impl Parameters {
         );
         let setting = name.strip_prefix("options[").and_then(|rest| rest.strip_suffix(']'));
         match (known_name(&name), setting) {
-            (Some("options"), _) => self.add_options(&form_value),
-            (Some(name), _) => self.set(name, value, form_value),
+            (Some("options"), _) => self.add_options(&value),
+            (Some(name), _) => self.set(name, value),
             (None, Some(setting)) => {
-                let setting = format!("{setting}={form_value}");
+                let setting = format!("{setting}={value}");
                 let escaped = setting.replace('\\', "\\\\").replace(' ', "\\ ");
                 self.add_options(&format!("-c {escaped}"));
             }
             (None, None) if matches!((&*name, &*value), ("ssl", "true") | ("requiressl", "1")) => {
                 // These older spellings never lower a mode that verifies the server.
                 if !self.get("sslmode").is_some_and(|mode| mode.to_lowercase().contains("verify")) {
-                    self.set("sslmode", "require".to_owned(), "require".to_owned());
+                    self.set("sslmode", "require".to_owned());
                 }
             }
             (None, None) if looks_like_tls(&name, &value) => bail!(
@@ -146,29 +143,18 @@ impl Parameters {
         Ok(())
     }
 
-    fn set(&mut self, name: &'static str, text: String, form_text: String) {
-        self.values.insert(name, ParameterValue { text, form_text, variable: None });
+    fn set(&mut self, name: &'static str, text: String) {
+        self.values.insert(name, ParameterValue { text, variable: None });
     }
 
     fn add_options(&mut self, more: &str) {
         let all = self.get("options").map_or_else(|| more.to_owned(), |it| format!("{it} {more}"));
-        self.set("options", all.clone(), all);
+        self.set("options", all);
     }
 
     /// A parameter's value. An empty one selects the default.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(|value| &*value.text).filter(|text| !text.is_empty())
-    }
-
-    /// A parameter's value as earlier releases read it.
-    pub(super) fn get_form_value(&self, name: &str) -> Option<&str> {
-        self.values.get(name).map(|value| &*value.form_text).filter(|text| !text.is_empty())
-    }
-
-    /// A file's path. A `+` in it stands for a space if only that file exists.
-    pub(super) fn path(&self, name: &str) -> Option<&str> {
-        let both = [self.get(name), self.get_form_value(name)];
-        both.into_iter().flatten().find(|path| Path::new(path).exists()).or(self.get(name))
     }
 
     /// The meaning of a parameter that takes one of several words. Fails on any other value.
@@ -187,7 +173,6 @@ impl Parameters {
 }
 
 fn known_name(name: &str) -> Option<&'static str> {
-    let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);
     KNOWN.iter().map(|(known, _)| *known).find(|known| *known == name)
 }
 

@@ -31,8 +31,7 @@ pub(super) struct PgSettings {
     /// The limit for each address of each server.
     pub(super) connect_timeout: Duration,
     pub(super) tls: Tls,
-    /// The login as libpq reads it and, if that differs, as earlier releases read it.
-    pub(super) logins: Vec<Login>,
+    pub(super) login: Login,
     pub(super) password_files: Vec<PathBuf>,
     /// The authentication methods that a server may ask for.
     pub(super) methods: Vec<&'static str>,
@@ -52,7 +51,6 @@ pub(super) struct Server {
     pub(super) port: u16,
 }
 
-#[derive(PartialEq, Eq)]
 pub(super) struct Login {
     pub(super) user: String,
     pub(super) password: Option<String>,
@@ -98,10 +96,7 @@ impl PgSettings {
         let seconds = seconds.ok().context("connect_timeout must be a number of seconds")?;
         let seconds = seconds.filter(|seconds| *seconds > 0).map(i32::unsigned_abs);
         let kept = parameters.get("statement-cache-capacity").map(str::parse).transpose();
-        let mut logins =
-            vec![login(|name| parameters.get(name)), login(|name| parameters.get_form_value(name))];
-        logins.dedup();
-        let password_file = parameters.path("passfile").map(PathBuf::from);
+        let password_file = parameters.get("passfile").map(PathBuf::from);
         Ok(Self {
             servers: servers(parameters)?,
             target: parameters
@@ -109,7 +104,7 @@ impl PgSettings {
                 .unwrap_or(SessionTarget::Any),
             connect_timeout: seconds.map_or(CONNECT_TIMEOUT, |it| Duration::from_secs(it.into())),
             tls: Tls::new(parameters, home.as_deref())?,
-            logins,
+            login: login(parameters),
             password_files: password_file
                 .into_iter()
                 .chain(home.map(|it| it.join(".pgpass")))
@@ -126,12 +121,12 @@ impl PgSettings {
     }
 }
 
-fn login<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Login {
+fn login(parameters: &Parameters) -> Login {
     // sqlx knows the name of the operating system's user.
     let own_name = || PgConnectOptions::new_without_pgpass().get_username().to_owned();
-    let user = get("user").map_or_else(own_name, str::to_owned);
-    let database = get("dbname").unwrap_or(&user).to_owned();
-    Login { user, password: get("password").map(str::to_owned), database }
+    let user = parameters.get("user").map_or_else(own_name, str::to_owned);
+    let database = parameters.get("dbname").unwrap_or(&user).to_owned();
+    Login { user, password: parameters.get("password").map(str::to_owned), database }
 }
 
 fn servers(parameters: &Parameters) -> Result<Vec<Server>> {

@@ -1,5 +1,5 @@
 //! Splits a PostgreSQL URL into parameters. The syntax is libpq's, which is not that of other URLs:
-//! the host can be empty or a list, and `+` is not a space.
+//! the host can be empty or a list, and `+` is a space only in `options`.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use percent_encoding::percent_decode_str;
@@ -19,14 +19,6 @@ pub(super) fn looks_like_tls(name: &str, value: &str) -> bool {
 pub(super) struct Parameter {
     pub(super) name: String,
     pub(super) value: String,
-    /// The value as earlier releases read it: `+` in the query is a space, and `#` ends it.
-    pub(super) form_value: String,
-}
-
-impl Parameter {
-    fn new(name: &str, value: String) -> Self {
-        Self { name: name.to_owned(), form_value: value.clone(), value }
-    }
 }
 
 /// The parameters in `[USER[:PASSWORD]@][HOST[:PORT],...][/DATABASE][?NAME=VALUE&...]`, in order.
@@ -50,13 +42,15 @@ pub(super) fn split(text: &str) -> Result<Vec<Parameter>> {
         ("dbname", database.trim_start_matches('/')),
     ] {
         if !value.is_empty() {
-            parameters.push(Parameter::new(name, decode(value)?));
+            parameters.push(Parameter { name: name.to_owned(), value: decode(value)? });
         }
     }
     for part in query.split('&').filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
-        let form_value = decode(&value.split('#').next().unwrap_or_default().replace('+', " "))?;
-        parameters.push(Parameter { name: decode(name)?, value: decode(value)?, form_value });
+        let name = decode(name)?;
+        let is_options = name == "options" || name.starts_with("options[");
+        let value = if is_options { decode(&value.replace('+', " ")) } else { decode(value) }?;
+        parameters.push(Parameter { name, value });
     }
     Ok(parameters)
 }

@@ -100,7 +100,7 @@ impl PemSource {
 impl Tls {
     /// Fails if a value is invalid, or two values contradict each other.
     pub(super) fn new(parameters: &Parameters, home: Option<&Path>) -> Result<Self> {
-        let source = |name, file: &str| match (parameters.path(name), home) {
+        let source = |name, file: &str| match (parameters.get(name), home) {
             (Some(text), _) if text.contains("-----BEGIN") => PemSource::Inline(text.to_owned()),
             (Some(path), _) => PemSource::File(path.into()),
             (None, Some(home)) => PemSource::Default(home.join(".postgresql").join(file)),

@@ -204,8 +204,8 @@ async fn hosts_and_logins_work_as_with_psql() {
         (&certified("encrypted.key&sslpassword=wrong"), Refused("sslpassword is wrong")),
         ("LOGIN@/dtask?host=~&port=PORT", Plain),
         ("?user=a+b&password=ab+cd", Tls),
-        // Earlier releases read the `+` as a space.
-        ("?user=spaced&password=ab+cd", DtaskOnly(&Tls)),
+        ("?user=spaced&password=ab+cd", Refused("write a space in the URL as %20")),
+        ("?ssl-mode=require", Refused("`ssl-mode`")),
         ("?password=wrong", Refused("password authentication failed")),
         ("dtask@localhost:PORT", Refused("asks for a password")),
         ("dtask@localhost:PORT?passfile=~/passwords", Tls),

@@ -13,9 +13,6 @@ use super::{STATUS_FIELDS, executor};
 use crate::import::fields::Fields;
 use crate::import::{names, report, schedule};
 
-/// DTask 0.1.0 cut imported ids to this length.
-const OLD_ID_CHARS_MAX: usize = 40;
-
 /// A job that can be carried over.
 #[derive(Debug)]
 pub(super) struct Job {
@@ -203,17 +200,6 @@ impl Job {
             names::set_name(&mut self.task, &display_name, &mut self.notes);
         } else if id != self.name {
             names::set_name(&mut self.task, &self.name, &mut self.notes);
-        }
-        if id != self.name
-            || id.len() > OLD_ID_CHARS_MAX
-            || id.contains(':')
-            || id.ends_with(['-', '_', '.'])
-        {
-            self.notes.push(format!(
-                "DTask 0.1.0 imported the job {:?} under a shorter id. If you applied that import, \
-                 delete the old task, or the job runs twice",
-                self.name
-            ));
         }
         // DTask's `owner` decides which `dtask apply --owner` may change a task, so it stays unset.
         let mut tags = Vec::new();

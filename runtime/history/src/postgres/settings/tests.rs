@@ -76,9 +76,20 @@ fn other_parameters_imply_an_sslmode() {
 }
 
 #[test]
-fn options_of_earlier_releases_keep_their_meaning() {
+fn options_add_up_and_read_a_plus_as_a_space() {
     let url = parse("db?options=-c+a=1&options[b]=x+y", &[("PGOPTIONS", "-c z=0")]).expect("valid");
     assert_eq!(url.settings.options.as_deref(), Some("-c z=0 -c a=1 -c b=x\\ y"));
+}
+
+#[test]
+fn plus_for_a_space_in_the_path_of_a_ca_is_refused() {
+    let file = tempfile::Builder::new().prefix("own ca").tempfile().expect("a file");
+    let url = |space| {
+        format!("db?sslmode=require&sslrootcert={}", file.path().display()).replace(' ', space)
+    };
+    assert!(parse(&url("%20"), &[]).is_ok());
+    let error = format!("{:#}", parse(&url("+"), &[]).map(drop).expect_err("no such file"));
+    assert!(error.contains("%20"), "{error}");
 }
 
 #[test]

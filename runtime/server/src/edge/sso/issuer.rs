@@ -251,24 +251,19 @@ impl Issuer {
             }
             None => form.push(("client_id", &self.audience)),
         }
-        let post = async |form: &[(&str, &str)]| {
-            let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
-            fetch(&self.tls, &url, &headers, Some(body), REQUEST_MAX).await
-        };
-        let mut sent = post(&form).await;
-        // Another provider may need the id in both places, as 0.3.0 sent it. If that fails too, the
-        // first refusal names the cause.
-        if secret.is_some() && takes_basic && matches!(sent, Ok((400..500, _))) {
-            form.push(("client_id", &self.audience));
-            if let accepted @ Ok((200, _)) = post(&form).await {
-                sent = accepted;
-            }
-        }
+        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        let sent = fetch(&self.tls, &url, &headers, Some(body), REQUEST_MAX).await;
         let (status, body) = sent.map_err(|why| self.unusable(&format!("{url}: {why}")))?;
         match (status, object(&url, &body)) {
             (200, tokens) => tokens.map_err(|why| self.unusable(&why)),
             (400..500, Ok(ref reply)) if let Some(error) = text(reply, "error") => {
-                Err(refused_by_provider(error, text(reply, "error_description")))
+                let mut refusal = refused_by_provider(error, text(reply, "error_description"));
+                let is_about_client = matches!(error, "invalid_client" | "invalid_request");
+                if is_about_client && secret.is_some() && takes_basic {
+                    refusal.0.detail += "; if the provider needs the client's id in the request's \
+                                         body, set client_auth = \"client_secret_post\"";
+                }
+                Err(refusal)
             }
             _ => Err(self.unusable(&format!("{url} returned the status {status}"))),
         }
