@@ -12,36 +12,19 @@ pub struct NewerField {
     pub release: &'static str,
 }
 
-/// Each request, a release, and the fields that it has added.
-pub const NEWER_FIELDS: &[(&str, &str, &[&str])] = &[
-    ("ActOnTasksRequest", "0.3.0", &["rate", "search"]),
-    ("CreateTokenRequest", "0.3.0", &["children"]),
-    ("ExplainCronRequest", "0.3.0", &["business_day", "calendars", "on_closed"]),
-    ("LimitQueueRequest", "0.3.0", &["burst", "key_rate", "ordered"]),
-    (
-        "ListTasksRequest",
-        "0.3.0",
-        &[
-            "count",
-            "error",
-            "error_group",
-            "exit_code",
-            "finished_after",
-            "finished_before",
-            "one_off",
-            "payload_field",
-            "worker",
-        ],
-    ),
-    ("RetryTaskRequest", "0.3.0", &["from_step"]),
-    ("UpdateSettingsRequest", "0.3.0", &["retain_audit", "retain_failed", "trouble_after"]),
-    ("WatchEventsRequest", "0.3.0", &["queue"]),
-];
+/// Each request, a release, and the fields that it has added since the previous release.
+pub const NEWER_FIELDS: &[Row] = &[];
+
+type Row = (&'static str, &'static str, &'static [&'static str]);
 
 impl NewerField {
     /// The newest such field that has a value in `request`, whose message is named `message`.
     pub fn newest_in(message: &str, request: &impl Serialize) -> Option<Self> {
-        let mut rows = NEWER_FIELDS.iter().filter(|row| row.0 == message).peekable();
+        Self::newest_of(NEWER_FIELDS, message, request)
+    }
+
+    fn newest_of(table: &[Row], message: &str, request: &impl Serialize) -> Option<Self> {
+        let mut rows = table.iter().filter(|row| row.0 == message).peekable();
         // Most requests have no row, and are not converted.
         rows.peek()?;
         let json = serde_json::to_value(request).ok()?;
@@ -50,7 +33,7 @@ impl NewerField {
         fields.filter(|it| has_value(&json[it.name])).max_by_key(|it| numbers(it.release))
     }
 
-    /// Whether a node of this version knows the field. Nodes before 0.3.0 report no version.
+    /// Whether a node of this version knows the field.
     pub fn is_known_to(&self, version: &str) -> bool {
         numbers(version) >= numbers(self.release)
     }
@@ -77,13 +60,14 @@ mod tests {
 
     #[test]
     fn only_a_field_with_a_value_needs_its_release() {
+        let table: [Row; 1] = [("LimitQueueRequest", "0.5.0", &["ordered"])];
         let find = |ordered| {
             let request = LimitQueueRequest { ordered, ..Default::default() };
-            NewerField::newest_in("LimitQueueRequest", &request)
+            NewerField::newest_of(&table, "LimitQueueRequest", &request)
         };
         assert_eq!((find(None), find(Some(false))), (None, None));
-        let field = find(Some(true)).expect("0.2.0 has no ordered queues");
-        let known = ["", "0.2.9", "0.3.0", "0.10.1-rc.1"].map(|it| field.is_known_to(it));
+        let field = find(Some(true)).expect("it is listed");
+        let known = ["", "0.4.9", "0.5.0", "0.10.1-rc.1"].map(|it| field.is_known_to(it));
         assert_eq!((field.name, known), ("ordered", [false, false, true, true]));
     }
 }

@@ -48,8 +48,6 @@ function filterOf(query) {
           ? query.getAll(name)
           : scalarOf(name, value);
   }
-  // An older node ignores `recurring: false`, but refuses `one_off`.
-  if (filter.recurring === false && !filter.failing) filter.one_off = true;
   return filter;
 }
 
@@ -61,7 +59,7 @@ export function act(at, verb, ids) {
   // A node refuses a filter that only excludes schedules, unless `all` is set.
   const all =
     !ids.length &&
-    filter.one_off &&
+    (filter.one_off || filter.recurring === false) &&
     Object.entries(filter).every(([name, value]) => name === 'one_off' || value === false || value === '');
   return confirm(at, verb, all ? { ...chosen, all } : chosen, ['task', verb, ...words, '--yes']);
 }

@@ -73,7 +73,6 @@ function edit(settings, at) {
     if (!Object.keys(body).length) return dialog.close();
     draw(true);
     try {
-      // An older node refuses this route, whereas it could ignore a flag and apply the change.
       const counted = await send({ method: 'POST', path: `${SETTINGS}/preview`, body }, fresh());
       if (dialog.open && (await at.act(confirmation(settings, body, counted)))) dialog.close();
       draw(false);

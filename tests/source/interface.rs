@@ -252,20 +252,15 @@ fn code_spans(cell: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn every_field_that_an_older_node_would_ignore_is_listed_with_its_release() {
     let schema = dtask_proto::schema::ApiSchema::client_api();
-    let releases = [("dc315614", "0.2.0"), ("807a88ed", "0.3.0")].map(|(commit, release)| {
-        (text(&root().join(format!("tests/baselines/{commit}.txt"))).1, release)
-    });
+    let previous = text(&root().join("tests/baselines/e147067b.txt")).1;
     let mut expected = BTreeSet::new();
     for (method, rpc) in &schema.rpcs {
         // An older node refuses a call that it does not have.
-        let known = releases.iter().position(|(it, _)| it.contains(&format!("Service/{method} |")));
+        let is_known = previous.contains(&format!("Service/{method} |"));
         let fields = schema.types[&rpc.request]["properties"].as_object().into_iter().flatten();
-        for (field, _) in fields.filter(|_| known.is_some()) {
-            let line = format!("proto dtask.v1.{}.{field} |", rpc.request);
-            let first = releases.iter().position(|(baseline, _)| baseline.contains(&line));
-            if first.is_none() || first > known {
-                let release = first.map_or(env!("CARGO_PKG_VERSION"), |at| releases[at].1);
-                expected.insert((&*rpc.request, release, &**field));
+        for (field, _) in fields.filter(|_| is_known) {
+            if !previous.contains(&format!("proto dtask.v1.{}.{field} |", rpc.request)) {
+                expected.insert((&*rpc.request, env!("CARGO_PKG_VERSION"), &**field));
             }
         }
     }

@@ -476,10 +476,3 @@ fn submit_reports_a_pause_and_how_to_resume() {
         assert!(text.contains(ends), "{text}");
     }
 }
-
-#[test]
-fn why_tells_that_the_node_is_too_old() {
-    let output = dtask(&MockNode::start(MockScript::default()).1, &["why", "report"]);
-    assert_eq!(output.status.code(), Some(4));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("upgrade the node"), "{output:?}");
-}

@@ -207,7 +207,7 @@ async fn fetch_names(
             workers.into_iter().map(|worker| worker.name).collect()
         }
         NameKind::Calendar => {
-            let list = crate::calendars::list(client).await?.unwrap_or_default();
+            let list = crate::calendars::list(client).await?;
             list.calendars.into_iter().map(|calendar| calendar.name).collect()
         }
     })

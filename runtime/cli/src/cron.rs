@@ -136,8 +136,7 @@ impl NextArgs {
         })
     }
 
-    /// Lists the open fire times, and prints a note for each move. This binary applies the calendars
-    /// itself, because an older node would ignore them in a request.
+    /// Lists the open fire times, and prints a note for each move.
     async fn open_times(
         &self,
         client: &Client,

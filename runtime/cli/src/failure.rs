@@ -163,11 +163,10 @@ mod tests {
 
     #[test]
     fn only_no_effect_claims_that_nothing_changed() {
-        let detail = "no leader is known; nothing was done";
-        let from_old_node =
-            Failure::from(ApiError::new(Code::Unavailable, Reason::NoLeader, detail));
-        assert_eq!(from_old_node.to_string(), "error: no leader is known");
-        let failure = Failure { no_effect: true, ..from_old_node };
+        let detail = "no leader is known";
+        let unsure = Failure::from(ApiError::new(Code::Unavailable, Reason::NoLeader, detail));
+        assert_eq!(unsure.to_string(), "error: no leader is known");
+        let failure = Failure { no_effect: true, ..unsure };
         assert_eq!(failure.to_string(), "error: no leader is known; nothing was changed");
     }
 

@@ -1,11 +1,9 @@
 //! `dtask why`, which explains why a run waited, was skipped or does not exist.
 
 use clap::Args;
-use dtask_client::api::{ApiError, Reason};
 use dtask_core::client::ResendPolicy;
 use dtask_proto::json::duration;
 use dtask_proto::v1;
-use tonic::{Code, Status};
 
 use crate::client::Client;
 use crate::failure::{Failure, code};
@@ -41,9 +39,7 @@ impl WhyArgs {
         let (id, at) = (self.id.clone(), self.at.clone().unwrap_or_default());
         let request = v1::ExplainTaskRequest { id, at, run: self.run, stale: self.stale };
         let answer = client
-            .call(ResendPolicy::Read, async |mut to| {
-                to.tasks.explain_task(request.clone()).await.map_err(name_old_server)
-            })
+            .call(ResendPolicy::Read, async |mut to| to.tasks.explain_task(request.clone()).await)
             .await
             .map_err(|failure| match failure.code {
                 code::NOT_FOUND if failure.hint.is_empty() && self.run.is_none() => failure
@@ -59,16 +55,6 @@ impl WhyArgs {
         }
         Ok(())
     }
-}
-
-/// Rewords the response of a node whose release does not have the call.
-fn name_old_server(status: Status) -> Status {
-    if status.code() != Code::Unimplemented {
-        return status;
-    }
-    let detail = "this node's release does not support `dtask why`; upgrade the node, or use \
-                  `dtask task get` and `dtask task runs`";
-    ApiError::new(Code::Unimplemented, Reason::FeatureLevelTooLow, detail).into_status()
 }
 
 fn explanation(answer: &v1::ExplainTaskResponse) -> String {

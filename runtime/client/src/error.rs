@@ -82,7 +82,7 @@ pub(crate) fn classify(status: &Status) -> (TryResult, SendError) {
             }
             _ => TryResult::Replied,
         };
-        return (verdict, SendError::Api(level::explain(error)));
+        return (verdict, SendError::Api(error));
     }
     if net::requires_authentication(status) {
         return (TryResult::Replied, SendError::AuthenticationRequired);

@@ -14,9 +14,6 @@ import { duration, span } from '../time.js';
 
 const SHOWN = 3;
 
-/** A node of an earlier release reports only the number of attempts. @param {Worker} worker */
-const used = (worker) => worker.used_slots ?? worker.running;
-
 /** @param {Worker} worker @param {URLSearchParams} filters */
 function matches(worker, filters) {
   const [type, queue, name] = ['type', 'queue', 'worker'].map((field) => filters.get(field));
@@ -45,8 +42,8 @@ function row(worker, at) {
       ${labels.length ? html`<span class="muted below">${plain(labels.join(' '))}</span>` : nothing}
     </td>
     <td class="number">
-      <meter min="0" max=${worker.slots} .value=${used(worker)} aria-label="Slots in use"></meter>
-      ${number(used(worker))} of ${number(worker.slots)}
+      <meter min="0" max=${worker.slots} .value=${worker.used_slots} aria-label="Slots in use"></meter>
+      ${number(worker.used_slots)} of ${number(worker.slots)}
     </td>
     <td class="types">
       ${worker.types.map((/** @type {string} */ type) => html`<a class="tag" href="/executions${query({ worker: worker.name, type, from: '-24h' })}"><bdi>${plain(type)}</bdi></a>`)}
@@ -98,7 +95,7 @@ export default {
       0,
     );
     const taken = rows.reduce(
-      (/** @type {number} */ sum, /** @type {any} */ worker) => sum + used(worker),
+      (/** @type {number} */ sum, /** @type {any} */ worker) => sum + worker.used_slots,
       0,
     );
     return html`${head('Workers', slots ? html`<span class="muted">${number(taken)} of ${count(slots, 'slot')} in use</span>` : nothing)}

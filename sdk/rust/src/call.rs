@@ -72,8 +72,8 @@ impl<R> Call<R> {
 
     /// Delays the task by `span`, counted from its submission. By default it runs immediately.
     ///
-    /// Repeating a submission with the same id and delay keeps the first start time. In a batch, or
-    /// on nodes of an earlier release, the repeat fails with `ID_CONFLICT`; use [`Call::at`] there.
+    /// Repeating a submission with the same id and delay keeps the first start time. In a batch,
+    /// the repeat fails with `ID_CONFLICT`; use [`Call::at`] there.
     /// If both are set, the delay takes precedence.
     pub fn delay(mut self, span: Duration) -> Self {
         self.task.delay = Some(span);

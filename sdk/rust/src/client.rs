@@ -8,7 +8,6 @@ mod logs;
 mod queue;
 mod read;
 mod submit;
-mod version;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;

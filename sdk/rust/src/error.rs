@@ -177,7 +177,7 @@ impl Error {
 
     /// For `TASK_FAILED`, returns the class of the handler's error with its module, such as
     /// `socket.gaierror` from Python, or the [`Failure::error_type`] of a Rust handler. It is `None`
-    /// if the worker reported none, and below feature level 4.
+    /// if the worker reported none.
     pub fn error_class(&self) -> Option<&str> {
         self.error_class.as_deref()
     }

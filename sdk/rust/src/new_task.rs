@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_client::api::{ApiError, json, level};
+use dtask_client::api::{ApiError, json};
 use dtask_core::spec::task::defaults;
 use dtask_core::time::Timestamp;
 use dtask_core::worker::durable::ChildCall;
@@ -116,7 +116,6 @@ impl NewTask {
         if let Some(workflow) = self.workflow {
             spec.steps = workflow.into_steps()?;
         }
-        level::mark(&mut spec);
         Ok(spec)
     }
 

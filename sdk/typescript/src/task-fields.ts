@@ -261,7 +261,7 @@ export interface TraceContext {
    * W3C trace context of the request that submits a one-off task, such as
    * `00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01`. Every attempt and workflow step receives it.
    * It is not part of the definition: a resent submit may carry another value, and an update keeps the stored
-   * one. Ignored for schedules, and while the cluster is at feature level 1.
+   * one. Ignored for schedules.
    */
   traceparent?: string | undefined;
   /**
@@ -369,7 +369,7 @@ export interface Cron extends Recurring {
   except?: string[];
   /**
    * Names of calendars in the task's namespace. A fire time of `cron` is closed if any of them closes it. At
-   * most 8. Requires feature level 3.
+   * most 8.
    */
   calendars?: string[];
   /**

@@ -2,16 +2,11 @@
 //! schedule. Dates are in 2088 and 2089, where 25 December 2088 is a Saturday.
 
 use std::fs;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use dtask_tests::cluster::{Cluster, dtask};
 use serde_json::{Value, json};
-use tonic::body::Body;
-use tonic::codegen::{BoxFuture, Service, http};
-use tonic::transport::server::TcpIncoming;
-use tonic::transport::{Channel, Error, Server};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const BANK: &str = "\
@@ -186,47 +181,4 @@ fn every_preview_shows_what_the_calendars_do() -> Result<()> {
     site.run("task update pay --reset calendars,business-day", 0)?;
     ensure!(site.json("task get pay")?["calendars"] == json!([]));
     site.prints("calendar delete bank", 0, "bank deleted")
-}
-
-/// A proxy that makes a node look like a release without `CalendarService`.
-#[derive(Clone)]
-struct OlderNode(Channel);
-
-impl Service<http::Request<Body>> for OlderNode {
-    type Response = http::Response<Body>;
-    type Error = Error;
-    type Future = BoxFuture<Self::Response, Error>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        match request.uri().path().contains("CalendarService") {
-            true => Box::pin(async { Ok(tonic::Status::unimplemented("").into_http()) }),
-            false => Box::pin(self.0.call(request)),
-        }
-    }
-}
-
-#[test]
-fn older_node_exports_and_prunes_tasks_but_refuses_calendars() -> Result<()> {
-    let mut site = Site::start()?;
-    let runtime = tokio::runtime::Runtime::new()?;
-    site.server = runtime.block_on(async {
-        let node = Channel::from_shared(format!("http://{}", site.server))?.connect().await?;
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?.to_string();
-        let incoming = TcpIncoming::from(listener);
-        tokio::spawn(Server::builder().serve_with_incoming(OlderNode(node), incoming));
-        anyhow::Ok(address)
-    })?;
-    site.write("in/a.yaml", "{id: plain, type: x, every: 1h}")?;
-    ensure!(site.run("apply -f in --owner ops --prune", 0)?.0 == "+ plain\n");
-    site.prints("export", 0, "id: plain\n")?;
-    site.write("bank.yaml", BANK)?;
-    let needs = "calendars require DTask 0.3.0";
-    site.prints("apply -f bank.yaml --dry-run", 1, needs)?;
-    site.prints("calendar list", 4, needs)?;
-    site.prints("cron next @daily --calendar bank", 4, needs)
 }

@@ -147,10 +147,6 @@ fn recurring_false_selects_one_off_tasks() -> Result<()> {
         (body["filter"], body["dry_run"]) = (json!({"recurring": false}), json!(true));
         let seen = post(cluster, 1, "/v1/tasks/delete", &body)?.body;
         ensure!(seen["first"] == json!(["a3"]) && seen["schedule_count"] == 0, "{body}: {seen}");
-        // Nodes of version 0.2.0, which ignore the filter, accept only these first characters.
-        ensure!(
-            seen["seen"].as_str().is_some_and(|it| !it.is_empty() && !it.starts_with(['=', '+']))
-        );
     }
     contains(&shell(cluster, "dtask task delete --one-off --yes")?, &["1 deleted"])?;
     ensure!(listed(cluster, "")? == ["a2", "a1"]);

@@ -258,13 +258,9 @@ fn respond(stream: TcpStream, base: &str, state: &Mutex<State>) -> Result<()> {
         } else if path == "/post-only/token" && !header("authorization").is_empty() {
             // The discovery document cannot say which method a single client has registered.
             (401, json!({"error": "invalid_client"}))
-        } else if path == "/id-in-body/token" {
-            // This provider needs the client's id in the body, even beside Basic credentials.
-            let mut form = parameters(&form);
-            match form.remove("client_id") {
-                Some(_) => redeem(&form, header("authorization"), state)?,
-                None => (400, json!({"error": "invalid_request"})),
-            }
+        } else if path == "/id-in-body/token" && !parameters(&form).contains_key("client_id") {
+            // This provider needs the client's id in the body.
+            (400, json!({"error": "invalid_request"}))
         } else if path.ends_with("/token") {
             redeem(&parameters(&form), header("authorization"), state)?
         } else if path.ends_with("/userinfo") && header("authorization") == "Bearer opaque" {

@@ -265,8 +265,8 @@ pub(crate) fn refusal_of_basic_credentials_names_the_other_method(
     site: &Site,
     mock: &MockProvider,
 ) -> Result<()> {
-    let refused = (json!({}), Err("client_secret_post"));
-    check_logins((site, mock), "id-in-body", &person("alice"), &[refused])
+    let refused = Client::new(site).try_login(mock, "id-in-body", &person("alice"))?;
+    refused.require(401, "client_secret_post").map(drop)
 }
 
 pub(crate) fn application_can_have_its_own_key(site: &Site, mock: &MockProvider) -> Result<()> {

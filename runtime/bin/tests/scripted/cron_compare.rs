@@ -196,12 +196,9 @@ mars    0 0 * * *   Mars/Base     -                          unknown time zone \
 }
 
 #[test]
-fn release_without_the_call_and_a_time_out_of_range_are_refused() {
+fn time_out_of_range_is_refused() {
     let (_, server) = MockNode::start(MockScript::default());
-    for (from, code, reason) in [("now", 4, "no ExplainCron"), ("9998-06-01T00:00:00Z", 2, "range")]
-    {
-        let output = dtask(&server, &["cron", "compare", "--from", from]);
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(code) && errors.contains(reason), "{errors}");
-    }
+    let output = dtask(&server, &["cron", "compare", "--from", "9998-06-01T00:00:00Z"]);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(2) && errors.contains("range"), "{errors}");
 }

@@ -1,7 +1,6 @@
 //! A mock scheduler node that replies from a script and records the requests it receives.
 
 mod cron_compare;
-mod old_node;
 mod unique;
 
 use std::collections::VecDeque;
@@ -25,8 +24,6 @@ pub(crate) struct MockScript {
     pub(crate) accepted: v1::SubmitTaskResponse,
     /// The id in that reply, if it is not the submitted one.
     pub(crate) holder: Option<&'static str>,
-    /// The node refuses the notification events that version 0.2.0 does not know.
-    pub(crate) is_old: bool,
     pub(crate) submitted: Vec<v1::TaskSpec>,
     pub(crate) was_attached: bool,
     /// The chunks of each successive log stream.
@@ -84,17 +81,6 @@ impl MockNode {
         self.0.lock().expect("no test panicked")
     }
 
-    fn check_events(&self, spec: &v1::TaskSpec) -> Result<(), Status> {
-        let known = ["failure", "recovered", "late", "missed", "overlap", "default"];
-        match spec.notify.keys().find(|event| !known.contains(&event.as_str())) {
-            Some(event) if self.script().is_old => {
-                Err(ApiError::invalid("notify", format!("unknown event {event:?}"), "")
-                    .into_status())
-            }
-            Some(_) | None => Ok(()),
-        }
-    }
-
     fn output(&self, execution: Option<u64>, offset: u64) -> ReplyStream<v1::LogChunk> {
         let mut script = self.script();
         script.log_requests.push((execution, offset));
@@ -143,7 +129,6 @@ impl TaskService for MockNode {
         request: Request<v1::SubmitTaskRequest>,
     ) -> Reply<v1::SubmitTaskResponse> {
         let spec = request.into_inner().task.unwrap_or_default();
-        self.check_events(&spec)?;
         let mut script = self.script();
         let id = script.holder.unwrap_or(&spec.id).to_owned();
         script.submitted.push(*spec);
@@ -303,7 +288,6 @@ impl TaskService for MockNode {
     async fn update_task(&self, request: Request<v1::UpdateTaskRequest>) -> Reply<v1::Task> {
         let request = request.into_inner();
         let mut task = self.task(&request.task.clone().unwrap_or_default().id)?;
-        request.task.iter().try_for_each(|spec| self.check_events(spec))?;
         task.revision = 2;
         self.script().updated.push(request);
         Ok(Response::new(task))

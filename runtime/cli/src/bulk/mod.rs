@@ -5,7 +5,6 @@
 //! - Each such subcommand of `dtask task` has [`BulkArgs`], which tells one task from many and runs
 //!   the operation. For a single schedule, `task` calls [`confirm`] and [`undo`] itself.
 //! - `dtask queue purge` builds its own request, and calls [`run`] with its [`ConfirmArgs`].
-//! - `dtask task list` returns [`too_old`] if the node cannot search.
 //!
 //! # Example
 //!
@@ -17,5 +16,5 @@
 mod operation;
 mod report;
 
-pub(crate) use operation::{BulkArgs, ConfirmArgs, confirm, run, too_old};
+pub(crate) use operation::{BulkArgs, ConfirmArgs, confirm, run};
 pub(crate) use report::undo;

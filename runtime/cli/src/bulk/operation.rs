@@ -27,7 +27,6 @@ const PACED_REQUEST_SECONDS: u32 = 2;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// The most ids and errors kept for JSON output, the same as in one reply.
 const MAX_KEPT: usize = 20;
-const NEWER_NODE: &str = "pass --server with a node of version 0.3.0 or later; `dtask cluster status` lists the versions";
 
 /// The tasks that a command acts on: one by its id, or many.
 #[derive(Args, Clone, Debug)]
@@ -119,7 +118,7 @@ pub(crate) async fn run(
     let asks =
         !yes && (!by_id || has_terminal && matches!(act, Act::Cancel | Act::Delete | Act::Erase));
     let (mut total, mut counted_tasks, mut page_size) = (None, 0, PAGE_SIZE);
-    if dry_run || !by_id || asks || is_one_off(&request) {
+    if dry_run || !by_id || asks {
         let mut seen = preview(client, &request).await?;
         let is_empty = seen.count + seen.refused == 0 && !seen.capped;
         if dry_run || is_empty && !by_id {
@@ -184,27 +183,12 @@ pub(crate) async fn run(
     out.check_complete(done.partial, false)
 }
 
-fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
-    request.search.iter().chain(&request.filter).any(|filter| filter.one_off)
-}
-
-/// The failure for a request that a node of version 0.2.0 or older does not understand.
-pub(crate) fn too_old(action: &str) -> Failure {
-    let why = format!("the node cannot {action}, because it runs DTask 0.2.0 or older");
-    Failure { no_effect: true, ..Failure::new(code::REFUSED, why).hint(NEWER_NODE) }
-}
-
-/// Sends the dry run. Fails if the node ignored `one_off`. Its `seen` value then protects the real
-/// request from such a node, which the client may reach after a failover.
+/// Sends the dry run.
 async fn preview(
     client: &Client,
     request: &v1::ActOnTasksRequest,
 ) -> Result<v1::ActOnTasksResponse, Failure> {
-    let seen = send(client, &v1::ActOnTasksRequest { dry_run: true, ..request.clone() }).await?;
-    if is_one_off(request) && seen.schedule_count.is_none() {
-        return Err(too_old("tell one-off tasks from schedules"));
-    }
-    Ok(seen)
+    send(client, &v1::ActOnTasksRequest { dry_run: true, ..request.clone() }).await
 }
 
 /// Asks about the one-off tasks and then about the schedules. Returns whether to include the
@@ -217,7 +201,7 @@ fn confirm_selection(
     let (verb, schedules) = (report::words(act).0, seen.schedule_count());
     let of_schedules = format!("{verb} the {}?", counted(schedules, "schedule"));
     match schedules {
-        0 if by_id && seen.schedule_count.is_some() && act != Act::Erase => {}
+        0 if by_id && act != Act::Erase => {}
         0 => confirm(&format!("{verb} them?"))?,
         _ if schedules >= seen.count && !seen.capped => confirm(&of_schedules)?,
         _ => {
@@ -249,9 +233,7 @@ async fn run_pages(
             if sum.schedule_count() > 0 {
                 out::note(&report::result(request.act(), &sum));
             }
-            // The dry run has shown that the request is valid, so only an old node refuses it.
-            let is_old = failure.code == code::USAGE && is_one_off(&request);
-            interrupted(sum.done, if is_old { failure.hint(NEWER_NODE) } else { failure })
+            interrupted(sum.done, failure)
         })?;
         request.page_token.clone_from(&page.next_page_token);
         add(&mut sum, page);
@@ -286,7 +268,7 @@ async fn send(
     client
         .call_with_wait(REQUEST_TIMEOUT, ResendPolicy::SameId, async |mut to| {
             let request = v1::ActOnTasksRequest { retry: to.is_resend, ..request.clone() };
-            to.tasks.act_on_tasks(request.clone()).await.map_err(|it| search::explain(&request, it))
+            to.tasks.act_on_tasks(request).await
         })
         .await
 }

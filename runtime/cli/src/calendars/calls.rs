@@ -1,61 +1,38 @@
-//! Requests to the cluster's `CalendarService`, which nodes before version 0.3.0 do not have.
+//! Requests to the cluster's `CalendarService`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dtask_client::Services;
-use dtask_client::api::level;
 use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
 use dtask_core::spec::calendars::{Calendars, StoredCalendar};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
-use tonic::{Code, Response, Status};
 
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::files::calendar::checked;
-
-/// Sends a request. Returns `None` if the node does not have the service.
-async fn call<T: Send, F>(
-    client: &Client,
-    repeat: ResendPolicy,
-    request: impl Fn(Services) -> F + Sync,
-) -> Result<Option<T>, Failure>
-where
-    F: Future<Output = Result<Response<T>, Status>> + Send,
-{
-    let send = async |to| match request(to).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-        result => result.map(|response| response.map(Some)),
-    };
-    client.call(repeat, send).await
-}
-
-pub(super) fn node_too_old() -> Failure {
-    level::node_too_old("calendars").into()
-}
 
 pub(super) fn not_found(name: &str) -> Failure {
     Failure::new(code::NOT_FOUND, format!("calendar {name:?} not found"))
         .hint("`dtask calendar list` shows the calendars, and `dtask apply` creates one")
 }
 
-/// Lists the calendars without their dates and windows. `None` if the node has no calendar service.
-pub(crate) async fn list(client: &Client) -> Result<Option<v1::ListCalendarsResponse>, Failure> {
+/// Lists the calendars without their dates and windows.
+pub(crate) async fn list(client: &Client) -> Result<v1::ListCalendarsResponse, Failure> {
     let send =
         async |mut to: Services| to.calendars.list_calendars(v1::ListCalendarsRequest {}).await;
-    call(client, ResendPolicy::Read, send).await
+    client.call(ResendPolicy::Read, send).await
 }
 
 /// Fetches a calendar, or returns `None` if it does not exist.
 pub(crate) async fn fetch(client: &Client, name: &str) -> Result<Option<v1::Calendar>, Failure> {
     let request = v1::GetCalendarRequest { name: name.to_owned() };
     let send = async |mut to: Services| to.calendars.get_calendar(request.clone()).await;
-    match call(client, ResendPolicy::Read, send).await {
-        Ok(None) => Err(node_too_old()),
+    match client.call(ResendPolicy::Read, send).await {
         Err(failure) if failure.code == code::NOT_FOUND => Ok(None),
-        result => result,
+        result => result.map(Some),
     }
 }
 
@@ -68,7 +45,7 @@ pub(crate) async fn put(
     let request =
         v1::PutCalendarRequest { calendar: Some(calendar.clone()), revision: Some(revision) };
     let send = async |mut to: Services| to.calendars.put_calendar(request.clone()).await;
-    call(client, ResendPolicy::SameId, send).await?.ok_or_else(node_too_old)
+    client.call(ResendPolicy::SameId, send).await
 }
 
 /// Deletes a calendar. "Not found" on a resend counts as success, because the request whose reply
@@ -80,12 +57,12 @@ pub(crate) async fn delete(client: &Client, name: &str) -> Result<v1::Calendar, 
         is_resend.store(to.is_resend, Ordering::Relaxed);
         to.calendars.delete_calendar(request.clone()).await
     };
-    match call(client, ResendPolicy::SameId, send).await {
+    match client.call(ResendPolicy::SameId, send).await {
         Err(gone) if gone.code == code::NOT_FOUND => match is_resend.load(Ordering::Relaxed) {
             true => Ok(v1::Calendar { name: name.to_owned(), ..v1::Calendar::default() }),
             false => Err(not_found(name)),
         },
-        result => result?.ok_or_else(node_too_old),
+        result => result,
     }
 }
 

@@ -45,7 +45,7 @@ impl CalendarCommand {
     pub(crate) fn run(&self, to: &ClusterTarget, out: &Printer) -> Result<(), Failure> {
         match self {
             Self::List => with_client(to, async |client| {
-                let list = calls::list(client).await?.ok_or_else(calls::node_too_old)?;
+                let list = calls::list(client).await?;
                 if list.calendars.is_empty() && out.is_table() {
                     out::note("no calendars found; `dtask apply` creates them from files");
                     return Ok(());

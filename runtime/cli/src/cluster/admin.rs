@@ -184,7 +184,7 @@ async fn drain(client: &Client, out: &Printer, name: &str, wait: bool) -> Result
         let why =
             format!("worker {name} receives no new attempts, but has not confirmed the drain");
         return Err(Failure::new(code::REFUSED, why)
-            .hint("the worker may run an older version than the nodes; stop it with SIGTERM"));
+            .hint("check that the worker is responsive, or stop it with SIGTERM"));
     }
     // Compare instances, because a worker may restart under the same name.
     let is_drained =

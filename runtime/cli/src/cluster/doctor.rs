@@ -4,7 +4,6 @@ use std::fmt;
 
 use dtask_core::api::{ClusterHealth, Finding, NodeHealth};
 use dtask_core::id::NodeId;
-use dtask_core::stored_text;
 use dtask_proto::v1;
 use dtask_server::convert::{HISTORY_LAG_HINT, history_lag_message};
 
@@ -163,9 +162,7 @@ fn describe(ailment: Finding<'_>, cluster: &v1::Cluster) -> ClusterProblem {
         }
         Finding::Paused => {
             let note = cluster.paused.as_ref().map_or("", |pause| &pause.note);
-            // Nodes of release e756e8d6 send no `superseded_by`, but the stored note unchanged.
-            let from_note = || stored_text::superseded_by(note).map(|id| format!("{:016x}", id.0));
-            if let Some(other) = cluster.superseded_by.clone().or_else(from_note) {
+            if let Some(other) = &cluster.superseded_by {
                 let message = format!(
                     "this cluster is paused because cluster {other} was restored from its backup \
                      and has replaced it"
@@ -215,8 +212,6 @@ mod tests {
             ..cluster(Some(1), Some(true))
         };
         assert_diagnosed(&paused("any wording", Some("00ab")), "cluster 00ab", "stop this cluster");
-        let from_old_node = stored_text::superseded_note(dtask_core::id::ClusterId(0xab));
-        assert_diagnosed(&paused(&from_old_node, None), "00000000000000ab", "stop this cluster");
         assert_diagnosed(
             &paused("db work: switch this one off", None),
             "db work",

@@ -7,7 +7,7 @@ use dtask_core::spec::Rate;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::failure::{Failure, code};
+use crate::failure::Failure;
 use crate::show::out::Printer;
 
 #[derive(Debug, Args)]
@@ -100,15 +100,6 @@ impl LimitArgs {
         let queue = client
             .call(ResendPolicy::SameId, async |mut to| to.queues.limit_queue(request.clone()).await)
             .await?;
-        // A node of version 0.2.0 or older ignores the fields that it does not know.
-        if request.key_rate.is_some() && queue.key_rate.is_none()
-            || request.burst > Some(1) && queue.burst.is_none()
-            || request.ordered == Some(true) && !queue.ordered
-        {
-            let message = "the cluster ignored --key-rate, --burst or --ordered, and applied only \
-                           the other limits; upgrade every node to DTask 0.3.0 or newer";
-            return Err(Failure::new(code::REFUSED, message));
-        }
         out.show(&queue, describe_limits)
     }
 }

@@ -16,8 +16,6 @@ use clap::Subcommand;
 use dtask_client::credentials::keys;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
-use dtask_server::convert::views::version_of;
-use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use doctor::ClusterProblem;
@@ -322,10 +320,7 @@ async fn leader_status(client: &Client) -> Result<v1::Cluster, Failure> {
 
 /// Prints the cluster status, and fails if the cluster is degraded.
 async fn print_status(client: &Client, out: &Printer) -> Result<(), Failure> {
-    let mut cluster = leader_status(client).await?;
-    if cluster.version.is_empty() {
-        ask_for_versions(client, &mut cluster).await;
-    }
+    let cluster = leader_status(client).await?;
     out.show(&cluster, tables::cluster)?;
     match doctor::problems(&cluster).into_iter().find(|finding| finding.is_critical) {
         Some(ClusterProblem { message, remedy, .. }) => {
@@ -333,23 +328,6 @@ async fn print_status(client: &Client, out: &Printer) -> Result<(), Failure> {
             Err(Failure { hint: remedy, ..Failure::new(code::REFUSED, why) })
         }
         None => Ok(()),
-    }
-}
-
-/// Adds the nodes' versions to the status from a node of version 0.2.0, which knows none.
-async fn ask_for_versions(client: &Client, cluster: &mut v1::Cluster) {
-    let is_asked = |node: &&v1::Node| {
-        node.id != cluster.node_id && node.alive != Some(false) && !node.grpc.is_empty()
-    };
-    let ask = async |node: &v1::Node| {
-        timeout(STATUS_TIMEOUT, status(&client.for_node(node.grpc.clone()))).await.ok()?.ok()
-    };
-    let replies = join_all(cluster.nodes.iter().filter(is_asked).map(ask)).await;
-    for reply in replies.into_iter().flatten().chain([cluster.clone()]) {
-        let sender = cluster.nodes.iter_mut().find(|node| node.id == reply.node_id);
-        if let Some(node) = sender.filter(|_| reply.cluster_id == cluster.cluster_id) {
-            node.version = version_of(&reply).to_owned();
-        }
     }
 }
 

@@ -153,7 +153,7 @@ impl TokenCommand {
                     "run `dtask token revoke {}` and create it again",
                     shell_operand(&request.name)
                 );
-                save_secret(file, create(client, &request, &remedy), &remedy).await.map(drop)
+                save_secret(file, create(client, &request), &remedy).await.map(drop)
             }
             Self::Rotate { name, overlap, expires, out: file } => {
                 let overlap = duration_ms("overlap", Some(&overlap))?;
@@ -210,17 +210,9 @@ impl TokenCommand {
 async fn create(
     client: &Client,
     request: &v1::CreateTokenRequest,
-    remedy: &str,
 ) -> Result<v1::CreateTokenResponse, Failure> {
     let send = async |mut to: Services| to.access.create_token(request.clone()).await;
-    let created = client.call(ResendPolicy::Once, send).await?;
-    if request.children && !created.token.as_ref().is_some_and(|token| token.children) {
-        let message = "the node ignored --children and created the token without it, because it runs \
-                       DTask 0.2.0 or older";
-        let hint = format!("upgrade the cluster, then {remedy}");
-        return Err(Failure::new(code::REFUSED, message).hint(hint));
-    }
-    Ok(created)
+    client.call(ResendPolicy::Once, send).await
 }
 
 pub(super) async fn list(client: &Client) -> Result<v1::ListTokensResponse, Failure> {

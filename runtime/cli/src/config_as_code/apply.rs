@@ -419,10 +419,9 @@ async fn change(
 /// Replaces a task's spec if its incarnation and revision still equal `seen`. Safe to resend.
 async fn update(
     client: &Client,
-    mut task: v1::TaskSpec,
+    task: v1::TaskSpec,
     seen: Option<(u64, u32)>,
 ) -> Result<v1::Task, Failure> {
-    dtask_client::api::level::mark(&mut task);
     let (incarnation, revision) = seen.unzip();
     let request = v1::UpdateTaskRequest {
         task: Some(task),

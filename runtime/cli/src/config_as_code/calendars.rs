@@ -153,7 +153,7 @@ pub(super) async fn prune(
     dry_run: bool,
     rows: &mut Vec<ApplyRow>,
 ) -> Result<(), Failure> {
-    'listed: for listed in calendars::list(client).await?.unwrap_or_default().calendars {
+    'listed: for listed in calendars::list(client).await?.calendars {
         // An owner of the same name in another namespace is a different owner.
         if listed.owner != owner || !namespace::of(&listed.name).is_empty() {
             continue;

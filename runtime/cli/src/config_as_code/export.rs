@@ -80,11 +80,11 @@ impl ExportArgs {
         out::raw(text.as_bytes())
     }
 
-    /// Fetches the calendars to export, sorted by name. An older cluster has none.
+    /// Fetches the calendars to export, sorted by name.
     async fn calendars(&self, client: &Client) -> Result<Vec<v1::Calendar>, Failure> {
         let mut calendars = Vec::new();
         if self.ids.is_empty() {
-            for listed in calendars::list(client).await?.unwrap_or_default().calendars {
+            for listed in calendars::list(client).await?.calendars {
                 calendars.extend(calendars::fetch(client, &listed.name).await?);
             }
         }

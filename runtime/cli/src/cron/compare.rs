@@ -1,9 +1,8 @@
 //! `dtask cron compare`, which lists the schedules that fire at other times under this binary's
 //! time zone database than under a running node's.
 //!
-//! The node's database is read through `ExplainCron`, which earlier releases have too. A few
-//! requests find the period in which a zone's offsets differ, and only that period is searched for
-//! changed fire times.
+//! The node's database is read through `ExplainCron`. A few requests find the period in which a
+//! zone's offsets differ, and only that period is searched for changed fire times.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -303,21 +302,7 @@ fn request(expr: &str, zone: &str, after: i64, count: u32) -> v1::ExplainCronReq
 
 /// Asks a node for the fire times of an expression.
 async fn fires(node: &Client, request: v1::ExplainCronRequest) -> Result<Vec<v1::Fire>, Failure> {
-    let send = async |mut to: dtask_client::Services| match to
-        .overview
-        .explain_cron(request.clone())
-        .await
-    {
-        Err(status) if status.code() == tonic::Code::Unimplemented => {
-            Ok(tonic::Response::new(None))
-        }
-        result => result.map(|response| response.map(|it| Some(it.fires))),
-    };
-    node.call(ResendPolicy::Read, send).await?.ok_or_else(|| {
-        Failure::new(
-            code::REFUSED,
-            "the node's release has no ExplainCron call, which this command needs",
-        )
-        .hint("compare the output of `dtask cron next EXPR --timezone ZONE` from both binaries")
-    })
+    let send =
+        async |mut to: dtask_client::Services| to.overview.explain_cron(request.clone()).await;
+    Ok(node.call(ResendPolicy::Read, send).await?.fires)
 }

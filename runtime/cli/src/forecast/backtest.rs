@@ -141,7 +141,7 @@ async fn warn_of_outage(client: &Client, history: &History, period: &Range<Times
         let request =
             v1::ExplainTaskRequest { id: id.clone(), run: Some(run), ..Default::default() };
         let send = async |mut to: Services| to.tasks.explain_task(request.clone()).await;
-        // The task may have been deleted, and an older server does not have this call.
+        // The task may have been deleted.
         let Ok(answer) = client.call(Read, send).await else { continue };
         if let Some(span) = answer.spans.iter().find(|span| span.code == no_leader) {
             let (from, to) = (Timestamp::from_micros(span.from), Timestamp::from_micros(span.to));

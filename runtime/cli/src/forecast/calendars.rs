@@ -34,10 +34,10 @@ pub(super) fn insert(calendars: &mut Calendars, calendar: v1::Calendar) -> Resul
     Ok(())
 }
 
-/// Reads all calendars of a cluster. An older cluster has none.
+/// Reads all calendars of a cluster.
 pub(super) async fn read(client: &Client) -> Result<Calendars, Failure> {
     let mut calendars = Calendars::new();
-    for listed in calendars::list(client).await?.unwrap_or_default().calendars {
+    for listed in calendars::list(client).await?.calendars {
         if let Some(calendar) = calendars::fetch(client, &listed.name).await? {
             insert(&mut calendars, calendar)?;
         }

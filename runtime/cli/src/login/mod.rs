@@ -277,7 +277,7 @@ impl Site {
 
     fn not_dtask(&self) -> Failure {
         Failure::new(code::REFUSED, format!("{} does not offer DTask's single sign-on", self.url))
-            .hint("use the address of the web UI of a running cluster of version 0.3.0 or later")
+            .hint("use the address of the web UI of a running cluster")
     }
 }
 

@@ -78,8 +78,8 @@ fn error_table(errors: &[v1::ErrorGroup], now: Timestamp) -> String {
             attempts::first_few(&error.queues),
             attempts::first_few(&error.workers),
             match error.task_count {
-                0 | 1 => attempts::tasks(&error.task_ids, &error.tasks),
-                count => format!("{count}: {}", attempts::tasks(&error.task_ids, &error.tasks)),
+                0 | 1 => attempts::tasks(&error.tasks),
+                count => format!("{count}: {}", attempts::tasks(&error.tasks)),
             },
         ]
     });

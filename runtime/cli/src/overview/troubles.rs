@@ -48,7 +48,7 @@ fn troubles(troubles: &[v1::Trouble], now: Timestamp) -> String {
             tables::name::<v1::TroubleKind>(trouble.kind),
             if is_known { times::relative(now, trouble.since) } else { "unknown".to_owned() },
             trouble.count.to_string(),
-            attempts::tasks(&trouble.task_ids, &trouble.tasks),
+            attempts::tasks(&trouble.tasks),
             trouble.message.clone(),
         ]
     });

@@ -50,14 +50,10 @@ pub(crate) fn task_type(kind: &str) -> String {
     if kind.is_empty() { "(unknown)" } else { kind }.to_owned()
 }
 
-/// The first few tasks, each as `ID` or `ID (NAME)`. An older node sends only the `ids`.
-pub(crate) fn tasks(ids: &[String], tasks: &[v1::AffectedTask]) -> String {
-    let named = ids.iter().map(|id| {
-        let task = tasks.iter().find(|task| task.id == *id && task.name != *id);
-        match task.filter(|task| !task.name.is_empty()) {
-            Some(task) => format!("{id} ({})", task.name),
-            None => id.clone(),
-        }
+/// The first few tasks, each as `ID` or `ID (NAME)`.
+pub(crate) fn tasks(tasks: &[v1::AffectedTask]) -> String {
+    let named = tasks.iter().map(|v1::AffectedTask { id, name, .. }| {
+        if name.is_empty() || name == id { id.clone() } else { format!("{id} ({name})") }
     });
     first_few(&named.collect::<Vec<_>>())
 }

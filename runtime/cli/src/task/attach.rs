@@ -2,16 +2,20 @@
 //! stdout and stderr apart, even across a change of node (P7.9).
 
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use futures_util::stream;
 use tokio::sync::watch;
 
-use super::logs::{FOLLOW_TIMEOUT, LogCursor, StreamEnd};
+use super::logs::{LogCursor, StreamEnd};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::show::out;
+
+/// The time limit for the first chunk. A task may wait days for a worker.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 /// Prints one stream from `cursor` on, and adds the number of lost bytes to `missing`.
 pub(crate) async fn read(

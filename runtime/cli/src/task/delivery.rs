@@ -73,7 +73,7 @@ impl Delivery {
     }
 }
 
-/// False also if the client may not read the settings, or the node is too old to have any.
+/// False also if the client may not read the settings.
 async fn has_default_notifications(client: &Client) -> bool {
     let read = client.call(ResendPolicy::Read, async |mut to| {
         to.cluster.get_settings(v1::GetSettingsRequest {}).await

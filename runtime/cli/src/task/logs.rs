@@ -39,8 +39,6 @@ pub(crate) enum StreamEnd {
     Broken,
 }
 
-/// The time limit for the first chunk. A task may wait days for a worker.
-pub(super) const FOLLOW_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 /// The interval between checks of a task that has no output yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -179,12 +177,8 @@ async fn read(
         offset: cursor.offset,
         follow,
     };
-    // A node of 0.3.0 or older sends its headers only with the first chunk.
-    let wait = if follow { FOLLOW_TIMEOUT } else { Duration::ZERO };
     let mut chunks = client
-        .call_with_wait(wait, ResendPolicy::Read, async |mut to| {
-            to.tasks.stream_logs(request.clone()).await
-        })
+        .call(ResendPolicy::Read, async |mut to| to.tasks.stream_logs(request.clone()).await)
         .await?;
     loop {
         match chunks.message().await {

@@ -23,11 +23,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use clap::Args;
-use dtask_client::api::search;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, Act};
-use dtask_server::convert::views::is_schedule;
 use dtask_server::service::fresh_id;
 
 use super::client::Client;
@@ -168,11 +166,6 @@ impl TaskCommand {
                 let Some(id) = many.single_id(single_only)? else {
                     return many.run_bulk(client, out, bulk_request(Act::Retry)).await;
                 };
-                // A node of version 0.2.0 would ignore the option, and has no durable tasks.
-                if from.is_some() && fetch_task(client, id).await?.is_some_and(|it| !it.durable) {
-                    let failure = Failure::usage(format!("--from: task {id} is not durable"));
-                    return Err(failure.hint("omit --from"));
-                }
                 let payload = payload_override(payload.as_ref())?;
                 let request_id = fresh_id();
                 let request = |retry| v1::RetryTaskRequest {
@@ -246,17 +239,12 @@ impl ListArgs {
             count: self.count,
             ..self.filter.request()?
         };
-        let mut page = client
+        let page = client
             .call(ResendPolicy::Read, async |mut to| to.tasks.list_tasks(request.clone()).await)
             .await?;
-        if search::was_ignored(&request, &page) {
-            return Err(bulk::too_old("search or count tasks"));
-        }
         if self.count {
             return counts::show(out, &page);
         }
-        // Nodes of version 0.2.0 ignore this filter.
-        page.tasks.retain(|task| !(request.one_off && is_schedule(task)));
         out.check_complete(page.partial, page.tasks.is_empty())?;
         out.show(&page, |page| tables::tasks(&page.tasks, super::now()))?;
         if page.stopped && out.is_table() {

@@ -126,8 +126,7 @@ impl PolicyOptions {
     }
 }
 
-/// The events of a task's URL that lists none. Every feature level accepts them, and `late` also
-/// covers the others.
+/// The events of a task's URL that lists none. `late` also covers the others.
 const TASK_EVENTS: &str = "failure,recovered,late";
 
 /// Parses the value of `--retain` into milliseconds, or [`RETAIN_FOREVER`].

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dtask_client::api::exec::EXEC;
-use dtask_client::api::{fields, level};
+use dtask_client::api::fields;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, TaskStatus, WaitCode};
@@ -247,7 +247,6 @@ pub(crate) async fn submit(
     let [parent, state] =
         ["TRACEPARENT", "TRACESTATE"].map(|it| std::env::var(it).unwrap_or_default());
     convert::trace::inherit(&parent, &state, std::slice::from_mut(&mut spec));
-    level::mark(&mut spec);
     let answer = client
         .call(ResendPolicy::SameId, async |mut to| {
             let retry = to.is_resend;

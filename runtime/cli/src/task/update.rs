@@ -56,7 +56,7 @@ impl UpdateArgs {
         let current = client
             .call(ResendPolicy::Read, async |mut to| to.tasks.get_task(look.clone()).await)
             .await?;
-        let mut edit = self.edit(&current)?;
+        let edit = self.edit(&current)?;
         // The node validates again. Checking here also covers a dry run.
         let wanted = merge_update(current.clone(), &edit)?;
         let after = spec::new_task(wanted.clone(), String::new)?;
@@ -86,7 +86,6 @@ impl UpdateArgs {
             announce(planned.unwrap_or_else(plain));
             return out.show(&changes, |changes| changes::changed(changes));
         }
-        edit.task.iter_mut().for_each(dtask_client::api::level::mark);
         let task = client
             .call(ResendPolicy::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
             .await?;

@@ -117,10 +117,9 @@ impl ApiError {
         Self::new(Code::Internal, Reason::Internal, detail)
     }
 
-    /// The human-readable text. Nodes of release e756e8d6 append a claim that nothing was done,
-    /// which is removed because it is wrong after a partly finished command.
+    /// The human-readable text.
     pub fn message(&self) -> &str {
-        self.0.detail.trim_end_matches("; nothing was done")
+        &self.0.detail
     }
 
     /// Returns the reason, or `None` if it comes from a newer node and is unknown here.

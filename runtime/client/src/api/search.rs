@@ -1,9 +1,8 @@
-//! Keeps a node of version 0.2.0, which ignores unknown fields, from widening a search.
+//! Recognizes search filters, and puts those of a bulk action where every node accepts them.
 
 use dtask_proto::v1;
-use tonic::Status;
 
-use super::{ApiError, level};
+use super::ApiError;
 
 /// Whether a request has a filter that nodes evaluate row by row.
 pub const fn is_search(request: &v1::ListTasksRequest) -> bool {
@@ -16,13 +15,8 @@ pub const fn is_search(request: &v1::ListTasksRequest) -> bool {
         || !request.payload_field.is_empty()
 }
 
-/// Whether the node has ignored a part of the request.
-pub const fn was_ignored(request: &v1::ListTasksRequest, page: &v1::ListTasksResponse) -> bool {
-    is_search(request) && !page.searched || request.count && page.counts.is_empty()
-}
-
-/// Moves the filter of a bulk action to `search` if the request needs a node that knows that field.
-/// An older node then finds no filter, and refuses the request.
+/// Moves the filter of a bulk action to `search` if it has a search filter or a rate. Nodes of
+/// release 0.4.0 refuse those with `filter`.
 pub fn protect(request: &mut v1::ActOnTasksRequest) -> Result<(), ApiError> {
     let has_search = request.filter.as_ref().is_some_and(is_search);
     if !has_search && request.rate.is_none() || request.search.is_some() {
@@ -41,13 +35,4 @@ pub fn protect(request: &mut v1::ActOnTasksRequest) -> Result<(), ApiError> {
     }
     request.search = Some(filter);
     Ok(())
-}
-
-/// Replaces the error of an older node, which has not found the filter that [`protect`] has moved.
-pub fn explain(request: &v1::ActOnTasksRequest, status: Status) -> Status {
-    let is_about_filter = |error: ApiError| error.0.errors.iter().any(|it| it.field == "filter");
-    if request.search.is_some() && ApiError::from_status(&status).is_some_and(is_about_filter) {
-        return level::node_too_old("search filters and rates").into_status();
-    }
-    status
 }

@@ -361,11 +361,6 @@ pub const fn is_schedule(task: &v1::Task) -> bool {
     task.every.is_some() || task.cron_expr.is_some()
 }
 
-/// The version of the node that sent a cluster status.
-pub fn version_of(status: &v1::Cluster) -> &str {
-    if status.version.is_empty() { "<=0.2.0" } else { &status.version }
-}
-
 fn node(view: NodeView) -> v1::Node {
     v1::Node {
         id: view.id.0,

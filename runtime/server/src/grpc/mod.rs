@@ -3,7 +3,6 @@
 
 mod admin;
 mod children;
-mod class_suffix;
 mod peer;
 pub mod port;
 mod session;
@@ -15,7 +14,6 @@ pub use peer::PeerGrpc;
 pub use session::WorkerGrpc;
 pub use task::TaskGrpc;
 
-use std::any::Any;
 use std::sync::Arc;
 
 use dtask_client::api::ApiError;
@@ -41,12 +39,7 @@ async fn serve<O: Operation>(
     request: Request<O::Request>,
 ) -> GrpcResult<O::Response> {
     let api = api(service, &request)?;
-    let wants_suffix = class_suffix::is_wanted(&request);
-    let wait = <dyn Any>::downcast_ref(request.get_ref()).filter(|_| wants_suffix).cloned();
-    let mut response = api.call::<O>(request.into_inner()).await?;
-    if wants_suffix {
-        Box::pin(class_suffix::add_to_response(&api, wait, &mut response)).await?;
-    }
+    let response = api.call::<O>(request.into_inner()).await?;
     Ok(Response::new(api.localize(response)))
 }
 

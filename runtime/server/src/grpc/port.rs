@@ -51,7 +51,7 @@ pub async fn serve(
         let api = api.clone();
         async move { api.other_port(|node| node.http).await }
     };
-    // The I/O threads serve Raft too, because nodes of earlier releases do not announce themselves.
+    // The I/O threads serve Raft too, because a proxy can hide that a connection is a peer's.
     let raft = PeerServiceServer::new(PeerGrpc::new(service.clone()))
         .max_decoding_message_size(max)
         .max_encoding_message_size(max);

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{api, children, class_suffix};
+use super::{api, children};
 use crate::edge::secrets;
 use crate::edge::turns::{Party, SMALL_BYTES, take_turn};
 use crate::host::session::FrameReceiver;
@@ -46,9 +46,8 @@ impl WorkerService for WorkerGrpc {
         let quota = api.context().quota.clone();
         let (session, frames) = api.node().open_session(quota).await.map_err(stopping)?;
         let (refuse, refused) = oneshot::channel();
-        let wants_suffix = class_suffix::is_wanted(&request);
         tokio::spawn(receive(api, session, request.into_inner(), refuse));
-        Ok(Response::new(Box::pin(OutgoingFrames { frames, refused: Some(refused), wants_suffix })))
+        Ok(Response::new(Box::pin(OutgoingFrames { frames, refused: Some(refused) })))
     }
 }
 
@@ -224,8 +223,6 @@ struct OutgoingFrames {
     frames: FrameReceiver,
     /// Delivers a final `Refused` frame if the worker's `Hello` exceeds its token's scope.
     refused: Option<oneshot::Receiver<LeaderFrame>>,
-    /// See [`class_suffix`].
-    wants_suffix: bool,
 }
 
 impl Stream for OutgoingFrames {
@@ -240,13 +237,7 @@ impl Stream for OutgoingFrames {
                 return Poll::Ready(Some(Ok(codec::encode_leader_frame(frame))));
             }
         }
-        self.frames.poll_recv(context).map(|frame| {
-            let mut frame = frame?;
-            if self.wants_suffix {
-                class_suffix::add_to_frame(&mut frame);
-            }
-            Some(Ok(codec::encode_leader_frame(frame)))
-        })
+        self.frames.poll_recv(context).map(|frame| Some(Ok(codec::encode_leader_frame(frame?))))
     }
 }
 

@@ -321,7 +321,7 @@ async fn detect_wrong_peer(
         if let Some(why) = wrong_peer_reason(to, &found, &own) {
             return Status::not_found(why);
         }
-        status.set_peer_version(to, crate::convert::views::version_of(&found));
+        status.set_peer_version(to, &found.version);
         tokio::time::sleep(HEALTHY_AFTER).await;
         match duplicate_id_reason(&found, &own) {
             Some(why) => status.troubles().report(&format!("{prefix}{why}")),

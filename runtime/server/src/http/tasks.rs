@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::header::{ALLOW, ETAG, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use dtask_client::api::{ApiError, Reason, json, search};
+use dtask_client::api::{ApiError, Reason, json};
 use dtask_core::limits;
 use dtask_proto::json::names;
 use dtask_proto::v1;
@@ -140,8 +140,6 @@ async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> Ht
         .into());
     }
     request.act = act;
-    // Older nodes refuse unknown fields over HTTP, so any filter may be in `filter` here.
-    search::protect(&mut request)?;
     let idempotency = IdempotencyHeaders::read(headers, REQUEST_ID_OF_BULK_MAX)?;
     idempotency.apply(&mut request.request_id, &mut request.retry);
     respond::<op::ActOnTasks>(api, request).await

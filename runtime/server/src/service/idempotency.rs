@@ -3,6 +3,7 @@
 use dtask_client::api::ApiError;
 use dtask_core::api::Rejection;
 use dtask_core::limits;
+use dtask_core::spec::conditions::LEVEL_3_MARK;
 use dtask_core::spec::qualify::check_qualified_id;
 use dtask_proto::v1;
 use prost::Message as _;
@@ -69,6 +70,28 @@ impl IdempotencyKey {
     }
 }
 
+/// A spec as an idempotency key identifies it. A resent request may belong to another trace.
+///
+/// The cluster stores the hash of this form, so the form must not change. It has [`LEVEL_3_MARK`]
+/// wherever the SDKs of release 0.4.0 add that, whether or not this request had it.
+pub(super) fn hashed_form(spec: &v1::TaskSpec) -> v1::TaskSpec {
+    let mut spec =
+        v1::TaskSpec { traceparent: String::new(), tracestate: String::new(), ..spec.clone() };
+    let texts = [&spec.unique, &spec.on_finish, &spec.on_failure, &spec.hook_queue];
+    if texts.iter().any(|text| !text.is_empty())
+        || spec.durable
+        || !spec.calendars.is_empty()
+        || spec.on_closed != 0
+        || spec.business_day.is_some()
+        || spec.unique_for.is_some()
+        || spec.hook_retries.or(spec.lost_retries).is_some()
+        || spec.steps.iter().any(|step| step.lost_retries.is_some())
+    {
+        spec.notify.insert(LEVEL_3_MARK.0.to_owned(), LEVEL_3_MARK.1.to_owned());
+    }
+    spec
+}
+
 /// A new time-ordered id for a task or request.
 #[cfg(not(madsim))]
 pub fn fresh_id() -> String {
@@ -93,7 +116,23 @@ pub(super) fn checked_request_id(request_id: &str) -> Result<Option<Box<str>>, A
 
 #[cfg(test)]
 mod tests {
+    use dtask_client::api::json::read;
+    use dtask_proto::fields::{FIELDS, InStep};
+
     use super::*;
+
+    #[test]
+    fn hashed_form_marks_exactly_the_fields_of_level_3() {
+        for field in FIELDS {
+            let own = format!(r#"{{"{}":{}}}"#, field.name, field.example);
+            let in_step = (field.step != InStep::None).then(|| format!(r#"{{"steps":[{own}]}}"#));
+            for json in in_step.into_iter().chain([own]) {
+                let spec = hashed_form(&read(json.as_bytes()).expect(&json));
+                assert_eq!(spec.notify.contains_key(LEVEL_3_MARK.0), field.level == 3, "{json}");
+                assert_eq!(hashed_form(&spec), spec, "{json}");
+            }
+        }
+    }
 
     #[test]
     fn key_gives_ids_only_to_tasks_without_one() {

@@ -145,7 +145,7 @@ class Options(StepOptions, total=False):
     """W3C trace context of the request that submits a one-off task, such as
     `00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01`. Every attempt and workflow step receives it. It is
     not part of the definition: a resent submit may carry another value, and an update keeps the stored one.
-    Ignored for schedules, and while the cluster is at feature level 1."""
+    Ignored for schedules."""
     tracestate: str
     """Vendor-specific trace data that accompanies `traceparent`. At most 512 characters."""
 
@@ -186,7 +186,7 @@ class ScheduleOptions(Options, total=False):
     for that date in every year. At most 366."""
     calendars: Sequence[str]
     """Names of calendars in the task's namespace. A fire time of `cron` is closed if any of them closes it. At most
-    8. Requires feature level 3."""
+    8."""
     on_closed: Literal["skip", "next", "previous"]
     """What happens to a fire time that `calendars` close. Default: `skip`.
 

@@ -188,8 +188,7 @@ impl<R> Call<R> {
     /// W3C trace context of the request that submits a one-off task, such as
     /// `00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01`. Every attempt and workflow step
     /// receives it. It is not part of the definition: a resent submit may carry another value, and
-    /// an update keeps the stored one. Ignored for schedules, and while the cluster is at feature
-    /// level 1.
+    /// an update keeps the stored one. Ignored for schedules.
     pub fn traceparent(self, text: &str) -> Self {
         self.option("traceparent", text)
     }
@@ -257,7 +256,7 @@ impl<R> Call<R> {
     }
 
     /// Names of calendars in the task's namespace. A fire time of [`Call::cron`] is closed if any
-    /// of them closes it. At most 8. Requires feature level 3. Each call adds one entry.
+    /// of them closes it. At most 8. Each call adds one entry.
     pub fn calendar(mut self, item: &str) -> Self {
         self.task.push("calendars", item);
         self

@@ -7,7 +7,6 @@ use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 
 use super::control::request_id;
-use super::version::too_old;
 use crate::submit_stream::push::Outdating;
 use crate::{Client, Error, Filter};
 
@@ -119,7 +118,6 @@ impl Client {
                            that condition or give it a value";
             return Err(Error::new("FIELD_INVALID", message));
         }
-        let is_one_off = filter.0.one_off;
         let mut request = v1::ActOnTasksRequest {
             act: act.into(),
             filter: Some(v1::ListTasksRequest { page_size: None, ..filter.0 }),
@@ -133,11 +131,6 @@ impl Client {
         let preview = v1::ActOnTasksRequest { dry_run: true, ..request.clone() };
         let preview = self.act_on_page(&preview).await?;
         request.as_of = Some(preview.as_of);
-        // Nodes of version 0.2.0 ignore `one_off`, but refuse the `seen` value of this dry run.
-        if is_one_off {
-            preview.schedule_count.ok_or_else(|| too_old("bulk actions on one-off tasks"))?;
-            request.seen = preview.seen;
-        }
         let (mut sum, mut is_partial) = (BulkResult::default(), false);
         let stopped = |done: u64, error: Error| match done {
             0 => error,
@@ -183,7 +176,7 @@ impl Client {
         let _outdating = Outdating::begin();
         let page = self.call_with_wait(PAGE_WAIT, ResendPolicy::SameId, async |mut to| {
             let request = v1::ActOnTasksRequest { retry: to.is_resend, ..request.clone() };
-            to.tasks.act_on_tasks(request.clone()).await.map_err(|it| search::explain(&request, it))
+            to.tasks.act_on_tasks(request).await
         });
         page.await
     }

@@ -8,7 +8,6 @@ use dtask_proto::v1;
 use futures_util::{TryStreamExt as _, stream};
 use tonic::Streaming;
 
-use super::version::too_old;
 use crate::time::from_micros;
 use crate::{Client, Error, Items, Status};
 
@@ -30,7 +29,7 @@ pub struct Change {
     pub cursor: u64,
     /// The id of the task.
     pub task_id: String,
-    /// The task type. Empty if a node of version 0.2.0 or older stored the change.
+    /// The task type. A change from before an upgrade may lack it.
     pub task_type: String,
     /// The task's queue. Empty in the same case as `task_type`.
     pub queue: String,
@@ -52,8 +51,7 @@ impl Client {
     /// task in quick succession may be merged into the last one.
     ///
     /// # Errors
-    /// `HISTORY_UNAVAILABLE` if the cluster has no history database. With `queue` or in a namespace,
-    /// the stream yields `FEATURE_LEVEL_TOO_LOW` if the node is of version 0.2.0 or older.
+    /// `HISTORY_UNAVAILABLE` if the cluster has no history database.
     pub async fn events(
         &self,
         queue: Option<&str>,
@@ -96,10 +94,6 @@ impl EventReader {
         self.request.after = Some(event.cursor);
         if event.missed {
             return Ok(Event::Missed);
-        }
-        let has_namespace = self.client.cluster.config().has_namespace();
-        if event.queue.is_empty() && (self.request.queue != WILDCARD || has_namespace) {
-            return Err(too_old("the events of one queue or namespace"));
         }
         Ok(Event::Changed(Change {
             status: Status::new(event.status()),

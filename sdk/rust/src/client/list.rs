@@ -2,12 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use dtask_client::api::search;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use futures_util::{TryStreamExt as _, stream};
 
-use super::version::too_old;
 use crate::time::timestamp;
 use crate::{Client, Error, Items, RunInfo, Status, TaskInfo};
 
@@ -105,8 +103,7 @@ impl Filter {
         )
     }
 
-    /// Selects tasks whose latest error contains `text`, ignoring case. This and the following
-    /// conditions fail with `FEATURE_LEVEL_TOO_LOW` if the node is of version 0.2.0 or older.
+    /// Selects tasks whose latest error contains `text`, ignoring case.
     pub fn error(self, text: &str) -> Self {
         Self(v1::ListTasksRequest { error: text.to_owned(), ..self.0 }, self.1 || text.is_empty())
     }
@@ -169,15 +166,7 @@ impl Client {
                         to.tasks.list_tasks(request.clone()).await
                     })
                     .await?;
-                if search::was_ignored(&request, &page) {
-                    return Err(too_old("search filters"));
-                }
-                // Nodes of version 0.2.0 ignore `one_off`.
-                let is_wanted = |task: &v1::Task| {
-                    !request.one_off || task.every.is_none() && task.cron_expr.is_none()
-                };
-                let tasks = page.tasks.into_iter().filter(is_wanted);
-                let items = tasks.map(TaskInfo::without_payload).collect();
+                let items = page.tasks.into_iter().map(TaskInfo::without_payload).collect();
                 Ok(Page { items, next: page.next_page_token, partial: page.partial })
             }
         })
@@ -195,9 +184,6 @@ impl Client {
                 to.tasks.list_tasks(request.clone()).await
             })
             .await?;
-        if search::was_ignored(&request, &page) {
-            return Err(too_old("counts of tasks"));
-        }
         if page.partial || page.stopped {
             let message = "cannot count all tasks, because the history database is unavailable, \
                            behind or too slow; try again, or add a status to the filter";

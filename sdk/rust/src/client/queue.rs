@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use dtask_client::api::{ApiError, level};
+use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
 use dtask_core::namespace;
 use dtask_proto::v1;
 
-use super::version::too_old;
 use crate::{Action, BulkResult, Client, Error, Filter};
 
 /// A handle to a queue, from [`Client::queue`]. A queue needs no creation.
@@ -103,10 +102,10 @@ impl Queue {
     /// Counts the unfinished runs, in constant time.
     ///
     /// # Errors
-    /// `FEATURE_LEVEL_TOO_LOW` if the node is of version 0.2.0 or older.
+    /// `FIELD_INVALID` if the name is empty or a wildcard.
     pub async fn counts(&self) -> Result<QueueCounts, Error> {
         let v1::Queue { waiting, ready, behind, running, .. } = self.get(false).await?;
-        let waiting = waiting.ok_or_else(|| too_old("queue counts"))?;
+        let waiting = waiting.unwrap_or_default();
         Ok(QueueCounts { waiting, ready, blocked: behind, running: running.into() })
     }
 
@@ -116,7 +115,7 @@ impl Queue {
     /// `HISTORY_UNAVAILABLE` if the counts could be too low, and the errors of [`Queue::counts`].
     pub async fn finished_counts(&self) -> Result<FinishedCounts, Error> {
         let v1::FinishedCounts { succeeded, failed, cancelled, skipped } =
-            self.get(true).await?.finished.ok_or_else(|| too_old("queue counts"))?;
+            self.get(true).await?.finished.unwrap_or_default();
         Ok(FinishedCounts { succeeded, failed, cancelled, skipped })
     }
 
@@ -154,17 +153,12 @@ impl Queue {
     /// Changes the queue's limits, which apply across all workers.
     ///
     /// # Errors
-    /// - `FIELD_INVALID` if a limit is invalid.
-    /// - `FEATURE_LEVEL_TOO_LOW` if the cluster does not know a limit. The others may have been set.
+    /// `FIELD_INVALID` if a limit is invalid.
     pub async fn limit(&self, limits: Limits) -> Result<(), Error> {
         let request = v1::LimitQueueRequest { name: self.name()?, ..limits.0 };
         let send =
             async |mut to: dtask_client::Services| to.queues.limit_queue(request.clone()).await;
-        let queue = self.client.call(ResendPolicy::SameId, send).await?;
-        let was_ignored = request.key_rate.is_some() && queue.key_rate.is_none()
-            || request.burst.is_some_and(|burst| burst > 1) && queue.burst.is_none()
-            || request.ordered == Some(true) && !queue.ordered;
-        if was_ignored { Err(too_old("the limits key_rate, burst and ordered")) } else { Ok(()) }
+        self.client.call(ResendPolicy::SameId, send).await.map(drop)
     }
 
     /// Cancels the queue's one-off tasks that are not running. Schedules are not affected.
@@ -179,14 +173,9 @@ impl Queue {
 
     async fn get(&self, count_finished: bool) -> Result<v1::Queue, Error> {
         let request = v1::GetQueueRequest { name: self.name()?, count_finished };
-        let read = self.client.call(ResendPolicy::Read, async |mut to| {
-            to.queues.get_queue(request.clone()).await.map_err(|status| {
-                let is_unknown = status.code() == tonic::Code::Unimplemented
-                    && ApiError::from_status(&status).is_none();
-                if is_unknown { level::node_too_old("queue counts").into_status() } else { status }
-            })
-        });
-        read.await
+        let send =
+            async |mut to: dtask_client::Services| to.queues.get_queue(request.clone()).await;
+        self.client.call(ResendPolicy::Read, send).await
     }
 
     /// Refuses the names that would match several queues in a filter.

@@ -88,7 +88,7 @@ impl Client {
         let run = succeeded_run(&task, &ended)?;
         let attempt = match ended.execution {
             Some(attempt) => attempt,
-            // Nodes of earlier releases never include it.
+            // A node omits it if it cannot read it.
             None => self.last_attempt(id, Some(run)).await?,
         };
         Ok(checked_output(attempt))

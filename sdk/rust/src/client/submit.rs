@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use dtask_client::api::{ApiError, level};
+use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
 use dtask_proto::v1;
 use prost::Message as _;
@@ -196,7 +196,7 @@ impl Client {
         });
         let outcome = |result: v1::SubmitResult| match result.accepted {
             Some(response) => Ok(accepted(response)),
-            None => Err(Error::refused(level::explain(result.error.unwrap_or_default().into()))),
+            None => Err(Error::refused(result.error.unwrap_or_default().into())),
         };
         let mut results = Vec::from_iter(response.await?.results.into_iter().map(outcome));
         for (result, spec) in results.iter_mut().zip(tasks) {

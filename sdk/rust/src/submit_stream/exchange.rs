@@ -26,7 +26,7 @@ const OWED_MAX: usize = 10_000;
 const IDLE: Duration = Duration::from_secs(2);
 /// How long submits go without a stream after one has failed.
 const FAILED_PAUSE: Duration = Duration::from_secs(2);
-/// The same after one that has never worked, as with an older node or a proxy that blocks the call.
+/// The same after one that has never worked, as with a proxy that blocks the call.
 const UNUSABLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// Dropping it tells the caller that the task was certainly not applied.

@@ -2,7 +2,7 @@
 //! on its peers thread. The announcement grants no permission.
 //!
 //! It is a particular value of `SETTINGS_MAX_HEADER_LIST_SIZE` in the first HTTP/2 frame. That is
-//! ordinary HTTP/2, with or without TLS, so a node of an earlier release accepts it.
+//! ordinary HTTP/2, with or without TLS.
 
 use tonic::transport::Endpoint;
 

@@ -215,7 +215,7 @@ pub(crate) async fn a_namespace_has_the_rows_of_its_queues_and_no_others<B: Back
 }
 
 /// Checks that migrations backfill the same statistics that the writer produces. `inserts` come
-/// from the migration that created `dtask_hours`, and `minutes` is the one that added `dtask_minutes`.
+/// from the migration that created `dtask_hours`, and `minutes` added `dtask_minutes`.
 pub(crate) async fn check_stats_backfill<B: Backend>(
     inserts: [&'static str; 2],
     minutes: &'static str,

@@ -6,9 +6,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default, deny_unknown_fields)]
 pub struct StartRequest {
     pub provider: Option<String>,
-    /// Asks the provider not to reuse the account that is logged in there. It is omitted unless
-    /// it is set, because nodes of 0.3.0 refuse it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Asks the provider not to reuse the account that is logged in there.
     pub other_account: bool,
 }
 

@@ -11,8 +11,8 @@ pub enum Format {
 }
 
 impl Format {
-    /// Returns the classic format if the client prefers `text/plain`, and otherwise OpenMetrics,
-    /// which earlier releases sent to every client. Takes the values of all `Accept` headers.
+    /// Returns the classic format if the client prefers `text/plain`, and otherwise OpenMetrics.
+    /// Takes the values of all `Accept` headers.
     pub fn negotiate<'a>(accept: impl IntoIterator<Item = &'a str>) -> Self {
         let ranges: Vec<_> = accept.into_iter().flat_map(|it| it.split(',')).map(range).collect();
         let classic = preference(&ranges, ["*/*", "text/*", "text/plain"]);

@@ -1,4 +1,4 @@
-//! Tests of listing tasks by next run time, by tag and by prefix.
+//! Tests of finding tasks by next run time, tag, prefix and payload, and of old databases.
 
 use dtask_proto::v1;
 use serde_json::{Value, json};
@@ -87,5 +87,64 @@ async fn task_is_found_by_a_prefix_of_its_id_or_name() {
     assert_eq!(ids(&cluster, "prefix=nobody").await, [""; 0]);
     let wrong = call(&cluster, 0, "GET /v1/tasks?prefix=a&status=failed", "", "").await;
     assert_eq!((wrong.status, &wrong.body["errors"][0]["field"]), (400, &json!("prefix")));
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn bulk_action_accepts_search_filters_and_a_rate_in_either_field() {
+    let cluster = TestCluster::start(1, None);
+    cluster.leader().await;
+    let mut client = cluster.tasks(0).await;
+    for id in ["a", "b", "c"] {
+        let payload = json!({"n": id}).to_string().into();
+        submit(&mut client, v1::TaskSpec { payload, ..task(id, "nobody runs it") }).await;
+    }
+    let of = |id: &str| {
+        Some(v1::ListTasksRequest { payload_field: vec![format!("n={id}")], ..Default::default() })
+    };
+    for (filter, search) in [(of("a"), None), (None, of("b"))] {
+        let (act, rate) = (v1::Act::Cancel.into(), Some(100));
+        let request = v1::ActOnTasksRequest { act, filter, search, rate, ..Default::default() };
+        assert_eq!(client.act_on_tasks(request).await.expect("accepted").into_inner().done, 1);
+    }
+    assert_eq!(ids(&cluster, "status=cancelled&order_by=created_at").await, ["a", "b"]);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn database_of_an_earlier_release_is_unavailable_until_a_leader_has_migrated_it() {
+    let mut cluster = TestCluster::start(3, None);
+    let leader = cluster.leader().await;
+    let mut client = cluster.tasks(leader).await;
+    submit(&mut client, v1::TaskSpec { every: Some(3_600_000), ..task("a", "noop") }).await;
+    // This waits until the database has the submit.
+    let stored = call(&cluster, 0, "GET /v1/audit?target=a", "", "").await;
+    assert_eq!(stored.body["entries"].as_array().map(Vec::len), Some(1), "{}", stored.text);
+    for at in 0..3 {
+        cluster.stop(at).await;
+    }
+    cluster.change_history("DROP TABLE dtask_audit_expiry");
+    cluster.change_history("DELETE FROM _sqlx_migrations WHERE description = 'audit expiry'");
+
+    cluster.restart(0);
+    let read = async |cluster: &TestCluster, path: &str| {
+        call(cluster, 0, &format!("GET {path}consistency=stale"), "", "").await
+    };
+    let is_refused = async || {
+        let reply = read(&cluster, "/v1/tasks/unknown?").await;
+        (reply.body["reason"] != "NO_LEADER").then_some(reply)
+    };
+    let refused = cluster.until("the node has applied its log", is_refused).await;
+    assert_eq!(refused.body["reason"], "HISTORY_UNAVAILABLE", "{}", refused.text);
+    let listed = read(&cluster, "/v1/audit?target=a&").await.body;
+    assert_eq!((&listed["entries"], &listed["partial"]), (&json!([]), &json!(true)));
+
+    cluster.restart(1);
+    let is_whole = async || {
+        Some(read(&cluster, "/v1/audit?target=a&").await.body).filter(|it| it["partial"] == false)
+    };
+    let listed = cluster.until("the leader has migrated it", is_whole).await;
+    assert_eq!(listed["entries"], stored.body["entries"]);
+    assert_eq!(read(&cluster, "/v1/tasks/unknown?").await.status, 404);
     cluster.stop_all().await;
 }

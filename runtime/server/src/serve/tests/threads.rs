@@ -74,7 +74,7 @@ async fn peers_thread_takes_a_limited_number_of_announced_connections() {
     let (node, client) = (start(folder.path(), None), ClientConfig::default());
     let silent = client.connect(&node.grpc.to_string()).await.expect("it listens");
     assert!(!is_on_peers_thread(silent.clone()).await);
-    assert_eq!(vote(silent).await, Code::Ok, "a node of an earlier release is served");
+    assert_eq!(vote(silent).await, Code::Ok, "a peer that does not announce itself is served");
 
     let (mut channels, mut placed) = (Vec::new(), Vec::new());
     for _ in 0..66 {
@@ -105,7 +105,7 @@ async fn only_a_node_certificate_reaches_the_peers_thread_of_a_secured_node() {
     assert_eq!(vote(channel).await, Code::Ok);
     let silent = peer.connect(&node.grpc.to_string()).await.expect("it listens");
     assert!(!is_on_peers_thread(silent.clone()).await);
-    assert_eq!(vote(silent).await, Code::Ok, "a node of an earlier release is served");
+    assert_eq!(vote(silent).await, Code::Ok, "a peer that does not announce itself is served");
 
     let authority = peer.ca_certificates().expect("it uses TLS").to_owned();
     let with_token = |token: String| {

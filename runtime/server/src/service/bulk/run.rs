@@ -14,7 +14,7 @@ use super::erase::ErasedWorkflows;
 use super::one::is_gone;
 use super::pages::PAGE;
 use super::response::{count_schedule, count_selected, merge_schedules, refuse};
-use super::seen::{ONE_OFF, SeenRevisions};
+use super::seen::SeenRevisions;
 use super::selection::{Selection, is_kept_hook, is_no_op, is_one_off, needs_finishing};
 use crate::convert::spec::task_filter;
 use crate::convert::views::is_schedule;
@@ -103,9 +103,6 @@ impl<'a> BulkRun<'a> {
             merge_schedules(&mut response, Box::pin(self.preview_schedules()).await?);
         }
         (response.capped, response.seen) = (!is_over, self.seen.encode(!is_over));
-        if is_one_off(&self.request) {
-            response.seen.insert(0, ONE_OFF);
-        }
         Ok(response)
     }
 

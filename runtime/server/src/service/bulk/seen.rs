@@ -12,9 +12,8 @@ use dtask_proto::v1;
 /// The first character of the encoding: the dry run saw all tasks, or it stopped early.
 const ALL: char = '=';
 const MORE: char = '+';
-/// Precedes that character after a dry run with `one_off`. Nodes of version 0.2.0 would ignore the
-/// filter and change schedules too, but they refuse a value with this prefix.
-pub(super) const ONE_OFF: char = 'o';
+/// A node of release 0.4.0 puts this before that character after a dry run with `one_off`.
+const ONE_OFF: char = 'o';
 
 /// A dry run stops counting at this many edited tasks. Each takes about 10 bytes.
 const EDITED_MAX: usize = 10_000;
@@ -102,6 +101,11 @@ mod tests {
             // The earlier revision of a task that the dry run did not reach is unknown.
             assert_eq!(edited, [false, !more, false, true], "{text}");
         }
+    }
+
+    #[test]
+    fn value_from_a_node_of_release_0_4_0_is_read() {
+        assert_eq!(SeenRevisions::decode("o=2a.3").ok(), SeenRevisions::parse("=2a.3"));
     }
 
     #[test]

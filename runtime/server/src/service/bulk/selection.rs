@@ -1,6 +1,5 @@
 //! Which tasks a bulk action selects, and which of them it leaves alone.
 
-use dtask_client::api::search::is_search;
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::Request;
 use dtask_core::limits;
@@ -153,16 +152,11 @@ pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, Ap
     Ok(Selection::Matching { filter: Box::new(filter), level: false })
 }
 
-/// Refuses a request that an older node would accept with another meaning.
 fn check_search(request: &v1::ActOnTasksRequest) -> Result<(), ApiError> {
     let (field, detail, hint) = if request.search.is_some() && request.filter.is_some() {
         ("search", "cannot be combined with `filter`", "put all filters in `search`")
     } else if request.rate == Some(0) {
         ("rate", "is 0", "use at least 1 task per second, or omit it")
-    } else if request.rate.is_some() && request.search.is_none() {
-        ("rate", "requires `search`", "select the tasks with filters, and not by id")
-    } else if request.filter.as_ref().is_some_and(is_search) {
-        ("search", "must hold the search filters", "move the filter there, without `ids` or `all`")
     } else {
         return Ok(());
     };

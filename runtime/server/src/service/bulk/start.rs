@@ -1,6 +1,6 @@
 //! Starts a request of a bulk action: decides which node does it, and names it for the audit log.
 
-use dtask_client::api::{ApiError, Reason};
+use dtask_client::api::{ApiError, Reason, search};
 use dtask_core::grant::BulkAction;
 use dtask_core::limits;
 use dtask_proto::v1::{self, Act};
@@ -34,6 +34,8 @@ impl Api {
             self.qualify(&mut [&mut fresh]);
             fresh
         });
+        // The request may be forwarded to a leader of release 0.4.0.
+        search::protect(&mut request)?;
         let sent = request.clone();
         let (which, erases) = (which(&mut request)?, request.act() == Act::Erase);
         if erases {

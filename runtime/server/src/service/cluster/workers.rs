@@ -36,13 +36,7 @@ impl Api {
             }
             Err(NotServed::Refused(error)) => Err(error),
             Err(NotServed::Forward(address)) => {
-                let mut list =
-                    self.forward::<op::ListWorkers>(&address, v1::ListWorkersRequest {}).await?;
-                // A leader of an earlier release does not report the slots.
-                for worker in &mut list.workers {
-                    worker.used_slots = worker.used_slots.max(worker.running);
-                }
-                Ok(list)
+                self.forward::<op::ListWorkers>(&address, v1::ListWorkersRequest {}).await
             }
         }
     }

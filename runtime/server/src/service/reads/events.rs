@@ -40,7 +40,7 @@ impl Api {
         mut request: v1::WatchEventsRequest,
     ) -> Result<EventReader, ApiError> {
         let mut api = self.clone();
-        // Released clients name no queue, and get the whole cluster's events even in a namespace.
+        // A client that names no queue gets the whole cluster's events, even in a namespace.
         if request.queue.is_empty() && self.context.scoped_token().is_none() {
             api.context.namespace = None;
         }

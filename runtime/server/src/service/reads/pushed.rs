@@ -45,8 +45,7 @@ impl ResultRequests {
     /// Asks for the results of the tasks that a batch has created. Its ids must be qualified.
     pub(crate) fn add(&self, batch: &v1::SubmitTasksResponse) {
         let accepted = batch.results.iter().filter_map(|result| result.accepted.as_ref());
-        // A leader of an earlier release reports no incarnation.
-        let created = accepted.filter(|task| task.created && task.incarnation != 0);
+        let created = accepted.filter(|task| task.created);
         let tasks: Vec<_> =
             created.map(|it| (it.id.as_str().into(), Serial(it.incarnation))).collect();
         if !tasks.is_empty() {

@@ -3,7 +3,7 @@
 //! Omitted fields keep their values, so an update is a read-modify-write: it is merged with the
 //! current task, and applies only if the revision is unchanged. On a conflict it is merged again.
 
-use dtask_client::api::{ApiError, Reason, level};
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{ExpectedVersion, Mutation, Rejection, Request};
 use dtask_core::id::Serial;
 use dtask_core::state::MissedFires;
@@ -27,9 +27,7 @@ impl Api {
         let remedy = "submit a new task, or restart a cancelled schedule with `dtask task resume`";
         let updated =
             self.update(&request).await.map_err(|no| no.with_remedy(Reason::Terminal, remedy));
-        // The leader may be older, and an HTTP client does not mark its tasks.
-        request.task.iter_mut().for_each(level::mark);
-        self.or_forward::<op::UpdateTask>(updated, request).await.map_err(level::explain)
+        self.or_forward::<op::UpdateTask>(updated, request).await
     }
 
     async fn update(&self, request: &v1::UpdateTaskRequest) -> Result<v1::Task, NotServed> {

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use dtask_client::api::{ApiError, Reason, level};
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Accepted, Mutation, Rejection, Reply, Request};
 use dtask_core::limits;
 use dtask_core::spec::NewTask;
@@ -14,7 +14,7 @@ use crate::convert::{spec, views};
 use crate::edge::account::{Reservation, TOKEN_REQUEST_BYTES_MAX};
 use crate::edge::context::RequestContext;
 use crate::edge::quota::MemoryCharge;
-use crate::service::idempotency::{ID_MAX, IdempotencyKey, REQUEST_ID_OF_BATCH_MAX};
+use crate::service::idempotency::{ID_MAX, IdempotencyKey, REQUEST_ID_OF_BATCH_MAX, hashed_form};
 use crate::service::replies::{Claimed, FromReply as _};
 use crate::service::{Api, NotServed, has_memory_for, not_served, op};
 
@@ -25,15 +25,6 @@ const BRIEF_BYTES_MAX: usize = 300;
 
 /// How many tasks of a batch are validated or answered before other requests get the thread.
 const SLICE_TASKS: usize = 100;
-
-/// A spec as an idempotency key identifies it. A resent request may belong to another trace, and
-/// a forwarding node may have added the mark of feature level 3.
-fn untraced(spec: &v1::TaskSpec) -> v1::TaskSpec {
-    let mut spec =
-        v1::TaskSpec { traceparent: String::new(), tracestate: String::new(), ..spec.clone() };
-    level::mark(&mut spec);
-    spec
-}
 
 /// The reservation for a task or step that waits for validation. A message with the most parts takes
 /// nearly all that a token can reserve, so a node holds at most two such messages.
@@ -63,7 +54,7 @@ impl Api {
         // Only a follower needs a copy, for forwarding.
         let copy = (!self.status.is_leader()).then(|| request.clone());
         let content = key.content_hash(|| v1::SubmitTasksRequest {
-            tasks: request.task.as_deref().into_iter().map(untraced).collect(),
+            tasks: request.task.as_deref().into_iter().map(hashed_form).collect(),
             ..v1::SubmitTasksRequest::default()
         });
         let retry = request.retry;
@@ -92,12 +83,10 @@ impl Api {
             },
             Err(NotServed::Refused(error)) => Err(self.count_refusal(error)),
             Err(NotServed::Forward(address)) => {
-                let Some(mut request) = copy else {
+                let Some(request) = copy else {
                     return Err(self.count_refusal(ApiError::no_leader()));
                 };
-                // The leader may be older, and an HTTP client does not mark its tasks.
-                request.task.iter_mut().for_each(|task| level::mark(task));
-                self.forward::<op::SubmitTask>(&address, request).await.map_err(level::explain)
+                self.forward::<op::SubmitTask>(&address, request).await
             }
         }
     }
@@ -139,7 +128,7 @@ impl Api {
         let copy = (!self.status.is_leader()).then(|| request.clone());
         let content = key.content_hash(|| v1::SubmitTasksRequest {
             request_id: key.0.clone().unwrap_or_default(),
-            tasks: request.tasks.iter().map(untraced).collect(),
+            tasks: request.tasks.iter().map(hashed_form).collect(),
             retry: false,
         });
         let (tasks, results) = self.validate_batch(request.tasks).await?;
@@ -157,18 +146,13 @@ impl Api {
             Ok(outcomes) => outcomes,
             Err(NotServed::Refused(error)) => return Err(self.count_refusal(error)),
             Err(NotServed::Forward(address)) => {
-                let Some(mut request) = copy else {
+                let Some(request) = copy else {
                     return Err(self.count_refusal(ApiError::no_leader()));
                 };
-                request.tasks.iter_mut().for_each(level::mark);
-                let mut response = match turn {
-                    Some(turn) => Box::pin(self.forward_in_order(address, request, turn)).await?,
-                    None => self.forward::<op::SubmitTasks>(&address, request).await?,
+                return match turn {
+                    Some(turn) => Box::pin(self.forward_in_order(address, request, turn)).await,
+                    None => self.forward::<op::SubmitTasks>(&address, request).await,
                 };
-                for result in &mut response.results {
-                    result.error = result.error.take().map(|it| level::explain(it.into()).0);
-                }
-                return Ok(response);
             }
         };
         let mut outcomes = outcomes.into_iter();
