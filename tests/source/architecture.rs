@@ -135,7 +135,7 @@ const STATE: Layers = Layers {
 const CLIENT: Layers = Layers {
     folder: "runtime/client/src",
     prefix: "crate::",
-    base: &["address", "api", "cause", "platform", "this_thread"],
+    base: &["address", "api", "cause", "platform", "text", "this_thread"],
     modules: &[
         ("admin_socket", &[]),
         ("clock", &[]),

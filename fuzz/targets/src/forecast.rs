@@ -22,7 +22,7 @@ pub(crate) fn run(data: &[u8]) {
     let (model, text) = match read_model(data) {
         Ok(read) => read,
         Err(error) => {
-            return assert!(error.contains("model.yaml") || error.contains("UTF-8"), "{error}");
+            return assert!(error.contains("model.yaml"), "{error}");
         }
     };
     let (saved, again) =

@@ -1,26 +1,18 @@
-//! Fuzzes task files. A task that is read must survive `dtask export` and `dtask apply`, and the
-//! scanner that limits nesting must agree with the YAML library on what is text and what is a list.
+//! Fuzzes task files. A task that is read must survive `dtask export` and `dtask apply`.
 
 use bytes::Bytes;
-use dtask_cli::fuzzing::{check_limits, read_tasks, write_task};
+use dtask_cli::fuzzing::{read_tasks, write_task};
 use dtask_proto::v1;
 use dtask_server::convert::spec::new_task;
 use dtask_server::convert::views;
-use serde::Deserialize as _;
 use serde_json::Value;
 
-/// More than twice the limit, because the scanner counts `[a: b]` as 1 level and the library as 2.
-const BRACKETS: usize = 300;
-
-/// Treats the input as a file. Its first `^` marks where the check of nesting puts brackets.
+/// Treats the input as a file.
 pub(crate) fn run(data: &[u8]) {
-    if let Ok(text) = std::str::from_utf8(data) {
-        check_nesting(text);
-    }
     let tasks = match read_tasks("tasks.yaml", data) {
         Ok(tasks) => tasks,
         Err(error) => {
-            return assert!(error.contains("tasks.yaml") || error.contains("UTF-8"), "{error}");
+            return assert!(error.contains("tasks.yaml"), "{error}");
         }
     };
     for task in &tasks {
@@ -42,26 +34,4 @@ pub(crate) fn meaning(spec: &v1::TaskSpec) -> Option<Meaning> {
     let value = |bytes: Bytes| serde_json::from_slice(&bytes).map_err(|_| bytes.clone());
     let payloads = payloads.map(std::mem::take).map(value).collect();
     Some((task, payloads))
-}
-
-fn check_nesting(text: &str) {
-    // Files are decoded first, which removes byte order marks.
-    if text.contains('\u{feff}') || parse(text).is_err() {
-        return;
-    }
-    let brackets = "[".repeat(BRACKETS);
-    assert!(check_limits(&format!("{text}\n---\n{brackets}")).is_err(), "the end hides nesting");
-    let text = text.replacen('^', &brackets, 1);
-    match parse(&text) {
-        Ok(()) => assert_eq!(check_limits(&text), Ok(()), "the brackets are text"),
-        Err(error) if error.to_string().contains("recursion limit") => {
-            assert!(check_limits(&text).is_err(), "the brackets are lists");
-        }
-        Err(_) => {}
-    }
-}
-
-fn parse(text: &str) -> serde_norway::Result<()> {
-    serde_norway::Deserializer::from_str(text)
-        .try_for_each(|document| serde_norway::Value::deserialize(document).map(drop))
 }

@@ -5,7 +5,7 @@ use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
 pub use crate::durable::scan_script;
-use crate::files::{calendar, input, read, source, write};
+use crate::files::{calendar, read, source, write};
 pub use crate::forecast::fuzzing::read_model;
 pub use crate::import::fuzzing::Imported;
 use crate::import::fuzzing::{crontab, dkron, k8s};
@@ -75,9 +75,4 @@ pub fn read_tasks(name: &str, bytes: &[u8]) -> Result<Vec<v1::TaskSpec>, String>
 /// Writes a task as `dtask export` does.
 pub fn write_task(task: &v1::TaskSpec) -> Result<String, String> {
     write::fields(task).and_then(write::document_of).map_err(|error| error.0.detail)
-}
-
-/// Checks the limits on nesting and values, which precede the YAML parser.
-pub fn check_limits(text: &str) -> Result<(), String> {
-    input::check_limits(text)
 }

@@ -2,7 +2,8 @@
 //!
 //! `client` sends requests and retries them, `net` opens connections, and `credentials` has the
 //! keys, certificates and access tokens for them. `api` has the errors and payload formats that
-//! both sides of the API use. `platform`, `clock` and `open_files` wrap the operating system.
+//! both sides of the API use. `platform`, `clock` and `open_files` wrap the operating system,
+//! and `text` decodes files.
 
 pub mod address;
 #[cfg(not(madsim))]
@@ -20,6 +21,7 @@ pub mod open_files;
 #[cfg(not(madsim))]
 pub mod platform;
 mod pool;
+pub mod text;
 #[cfg(not(madsim))]
 pub mod this_thread;
 

@@ -175,7 +175,7 @@ fn invalid_child_fails_the_run_whatever_the_script_does_next() -> Result<()> {
         ("dtask flow call a --type t --env A=b", "--env: applies only to a command"),
         ("dtask flow join nothing", "cannot join `nothing`"),
         ("dtask flow first a key --event go", "the task `key`: unexpected argument '--event'"),
-        ("printf 'a\\0b' | dtask flow map a -- true", "line 1 has a NUL byte"),
+        ("printf 'a\\0b' | dtask flow map a -- true", "line 1 is not UTF-8 text"),
         ("seq 100001 | dtask flow map a --type t", "has 100001 items"),
     ];
     for (number, (script, _)) in cases.iter().enumerate() {

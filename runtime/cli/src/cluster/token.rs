@@ -23,6 +23,7 @@ use tonic::{Code, Response, Status};
 use super::sessions;
 use crate::client::Client;
 use crate::failure::{Failure, code};
+use crate::files::input;
 use crate::show::out::{self, Printer};
 use crate::show::times;
 use crate::task::parse::duration_ms;
@@ -278,8 +279,8 @@ async fn refresh(path: &Path, client: &Client) -> Result<(), Failure> {
     // Without the ACL, its mask in the group bits would give access to the whole group.
     let mut list = [0; 4_096];
     let listed = fgetxattr(&file, ACL, &mut list[..]).ok();
-    let old = AccessFile::parse(path, &std::io::read_to_string(file).map_err(cannot)?)
-        .map_err(Failure::usage)?;
+    let text = input::read_file(file, input::MAX_BYTES).and_then(|it| input::decode(&it));
+    let old = AccessFile::parse(path, &text.map_err(cannot)?).map_err(Failure::usage)?;
     let authority = client.config().ca_certificates().ok_or_else(|| {
         Failure::usage("cannot derive the cluster's CA certificate without its key")
             .hint("pass --cluster-key FILE")

@@ -13,7 +13,7 @@ use crate::files::input;
 const MAX_BYTES: usize = 1 << 20;
 
 pub(super) fn read_text(file: std::fs::File) -> std::io::Result<String> {
-    input::decode(input::read_file(file, MAX_BYTES)?).map_err(std::io::Error::other)
+    input::decode(&input::read_file(file, MAX_BYTES)?)
 }
 
 /// A parsed configuration file.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use serde_json::value::to_raw_value;
 
 use super::declared::{self, Declared};
-use super::{SourceFile, location, read};
+use super::{SourceFile, read, yaml};
 use crate::failure::Failure;
 
 /// A parsed file, which locates errors in its text.
@@ -65,7 +65,7 @@ impl<'a> Document<'a> {
         let field = if first.field == "body" { "" } else { &first.field };
         let own = field.split(['.', '[', ']']).filter(|part| !part.is_empty());
         let path: Vec<&str> = parent.iter().copied().chain(own).collect();
-        let line = location::line_of(&self.source.text, self.index, &path);
+        let line = yaml::line_of(&self.source.text, self.index, &path);
         let line = line.map(|line| format!(":{line}")).unwrap_or_default();
         let names = path.iter().filter(|part| part.parse::<usize>().is_err());
         let names = names.copied().collect::<Vec<_>>().join(".");

@@ -1,12 +1,12 @@
-//! Reads the files that the CLI is given. Size, nesting and values are limited before a parser
-//! sees the text, and byte order marks and line endings are normalized in one place.
+//! Reads the files that the CLI is given, within limits on their size, nesting and values.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-pub(crate) use super::yaml::{Foreign, MAX_REPEATED};
-use super::{outline, yaml};
+pub(crate) use super::tree::{Foreign, MAX_REPEATED};
+pub(crate) use super::yaml::AMBIGUOUS_BREAKS;
+use super::{json, tree, yaml};
 
 /// The size limit of a file, unless its reader has a limit of its own.
 pub(crate) const MAX_BYTES: usize = 16 << 20;
@@ -21,7 +21,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
 }
 
 pub(crate) fn read_text_up_to(path: &Path, limit: usize) -> Result<String, String> {
-    decode(read_bytes(path, limit)?).map_err(|error| format!("{}: {error}", name_of(path)))
+    decode(&read_bytes(path, limit)?).map_err(|error| format!("{}: {error}", name_of(path)))
 }
 
 /// Reads a file, or standard input for `-`, unchanged. Fails if it has more than `limit` bytes.
@@ -62,54 +62,19 @@ pub(crate) fn size(bytes: usize) -> String {
     }
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark, and fails for other encodings. The result has
-/// no byte order mark, and its lines end in LF whether they ended in LF, CRLF or CR.
-pub(crate) fn decode(bytes: impl Into<Vec<u8>>) -> Result<String, String> {
-    let bytes = bytes.into();
-    let mut text = match &bytes[..] {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            return Err("the file is in UTF-32; save it as UTF-8".to_owned());
-        }
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| {
-            let line = line_at(error.as_bytes(), error.utf8_error().valid_up_to());
-            format!("line {line} is not valid UTF-8; save the file as UTF-8")
-        })?,
-    };
-    if let Some(at) = text.find('\0') {
-        return Err(format!(
-            "line {} has a NUL byte, so the file is binary or UTF-16 without a byte order mark; \
-             save it as UTF-8",
-            line_at(text.as_bytes(), at)
-        ));
-    }
-    if text.contains('\r') {
-        // In a file that has line feeds, a lone carriage return is data.
-        text = text.replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n");
-    }
-    if text.contains('\u{feff}') {
-        // Concatenated files have a mark at the start of each part.
-        text = text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n");
-    }
-    Ok(text)
+/// Decodes a file, and ends its lines in LF whether they ended in LF, CRLF or CR.
+pub(crate) fn decode(bytes: &[u8]) -> io::Result<String> {
+    let text = dtask_client::text::decode(bytes)?;
+    // In a file that has line feeds, a lone carriage return is data.
+    let ending = if text.contains('\n') { "\r\n" } else { "\r" };
+    // Concatenated files have a byte order mark at the start of each part.
+    Ok(text.replace(ending, "\n").replace("\n\u{feff}", "\n"))
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    text.ok().filter(|_| rest.is_empty()).ok_or_else(|| {
-        "the file has a UTF-16 byte order mark but is not valid UTF-16; save it as UTF-8".to_owned()
-    })
-}
-
-fn line_at(bytes: &[u8], offset: usize) -> usize {
-    bytes[..offset].split(|byte| *byte == b'\n').count()
-}
-
-/// Checks in linear time that a YAML or JSON text is within the limits on nesting and values.
+/// Checks that a YAML text can be read within the limits on nesting and values.
 pub(crate) fn check_limits(text: &str) -> Result<(), String> {
-    outline::scan(text).map(drop).map_err(|error| error.to_string())
+    let documents = yaml::documents(text);
+    documents.and_then(|mut all| all.try_for_each(|it| it.map(drop))).map_err(|it| it.to_string())
 }
 
 /// Why the file of another program cannot be read.
@@ -124,7 +89,7 @@ pub(crate) enum ForeignError {
 }
 
 impl ForeignError {
-    fn new(text: &str, error: &outline::Error) -> Self {
+    fn new(text: &str, error: &tree::Error) -> Self {
         match error.is_syntax {
             true => Self::Syntax {
                 detail: error.to_string(),
@@ -138,12 +103,12 @@ impl ForeignError {
 /// Parses every document of a YAML text, with aliases expanded and merge keys resolved. An empty
 /// document is `Null`.
 pub(crate) fn yaml_documents(text: &str) -> Result<Vec<Foreign>, ForeignError> {
-    yaml::foreign_yaml(text).map_err(|error| ForeignError::new(text, &error))
+    yaml::foreign(text).map_err(|error| ForeignError::new(text, &error))
 }
 
 /// Parses one JSON value, or several in a row.
 pub(crate) fn json_documents(text: &str) -> Result<Vec<Foreign>, ForeignError> {
-    yaml::foreign_json(text).map_err(|error| ForeignError::new(text, &error))
+    json::foreign(text).map_err(|error| ForeignError::new(text, &error))
 }
 
 #[cfg(test)]
@@ -158,26 +123,20 @@ mod tests {
             let marked = format!("\u{feff}{saved}");
             let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            assert_eq!(decode(marked.repeat(2)), Ok(text.repeat(2)));
+            assert_eq!(decode(marked.repeat(2).as_bytes()).expect("text"), text.repeat(2));
             for bytes in [saved.into_bytes(), marked.into_bytes(), little, big] {
-                assert_eq!(decode(bytes).as_deref(), Ok(text));
+                assert_eq!(decode(&bytes).expect("text"), text);
             }
         }
-        assert_eq!(decode("tr -d '\r'\n").as_deref(), Ok("tr -d '\r'\n"));
+        assert_eq!(decode(b"tr -d '\r'\n").expect("text"), "tr -d '\r'\n");
     }
 
     #[test]
-    fn other_encodings_are_refused_with_the_cause() {
-        let cases: [(&[u8], &str); 4] = [
-            (b"id: a\nname: caf\xe9\n", "line 2 is not valid UTF-8"),
-            (b"i\0d\0", "UTF-16 without a byte order mark"),
-            (b"\xff\xfe\0\0i\0\0\0", "UTF-32"),
-            (b"\xff\xfei\0d", "not valid UTF-16"),
-        ];
-        for (bytes, cause) in cases {
-            let error = decode(bytes).expect_err(cause);
-            assert!(error.contains(cause), "{error}");
-        }
+    fn other_encoding_is_refused_with_the_name_of_the_file() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        std::fs::write(file.path(), b"id: a\nname: caf\xe9\n").expect("it is written");
+        let advice = "line 2 is not UTF-8 text; save the file as UTF-8";
+        assert_eq!(read_text(file.path()), Err(format!("{}: {advice}", file.path().display())));
     }
 
     #[test]
@@ -193,8 +152,8 @@ mod tests {
     }
 
     #[test]
-    fn deep_nesting_is_refused_before_parsing() {
-        let text = format!("a: 1\nb: {}", "[".repeat(100_000));
+    fn deep_nesting_is_refused_as_a_limit() {
+        let text = format!("\n{}{}", "[".repeat(100_000), "]".repeat(100_000));
         for error in [json_documents(&text).err(), yaml_documents(&text).err()] {
             let Some(ForeignError::Limit(error)) = error else { panic!("{error:?}") };
             assert!(error.contains("line 2") && error.contains("128 levels"), "{error}");

@@ -6,10 +6,11 @@ pub(super) mod declared;
 pub(super) mod diff;
 pub(super) mod document;
 pub(crate) mod input;
+mod json;
 mod location;
-mod outline;
 pub(super) mod read;
 mod round_trip;
+mod tree;
 pub(super) mod write;
 mod yaml;
 
@@ -71,7 +72,8 @@ pub(super) fn read_sources(
 
 /// Decodes the content of a file.
 pub(crate) fn source(name: &str, bytes: &[u8]) -> Result<SourceFile, String> {
-    Ok(SourceFile { name: name.to_owned(), text: input::decode(bytes)? })
+    let text = input::decode(bytes).map_err(|error| format!("{name}: {error}"))?;
+    Ok(SourceFile { name: name.to_owned(), text })
 }
 
 /// Reads a text file, or standard input for `-`.

@@ -7,13 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use dtask_client::api::ApiError;
 use dtask_proto::v1;
 use dtask_server::convert::spec::new_task;
-use serde::de::IgnoredAny;
 use serde_json::value::{RawValue, to_raw_value};
-use serde_norway::Value as Yaml;
 
 use super::declared::{self, Declared};
 use super::location::TaskLocation;
-use super::{SourceFile, calendar, outline, yaml};
+use super::tree::{self, Origin};
+use super::{SourceFile, calendar, json, yaml};
 use crate::failure::Failure;
 
 /// Reading stops after this many mistakes, because finding the line of each parses its file again.
@@ -139,13 +138,7 @@ pub(super) fn for_each_task<'a>(
     let documents = yaml::documents(&source.text).map_err(|error| malformed(source, error))?;
     for (document, yaml) in documents.enumerate() {
         let yaml = yaml.map_err(|error| malformed(source, error))?;
-        let json =
-            yaml_to_json(yaml).and_then(|json| to_raw_value(&json).map_err(|it| it.to_string()));
-        let json = json.map_err(|detail| TaskFileError {
-            location: TaskLocation { source, document, item: None }.describe(None),
-            detail,
-            hint: "use only YAML values that JSON can represent".to_owned(),
-        })?;
+        let json = to_raw_value(&yaml).expect("a JSON value can be written");
         if !visit_document(document, &json) {
             break;
         }
@@ -158,51 +151,23 @@ fn is_json(source: &SourceFile) -> Result<bool, TaskFileError> {
     if !source.text.trim_start().starts_with(['{', '[']) {
         return Ok(false);
     }
-    outline::scan(&source.text).map_err(|error| malformed(source, error))?;
-    let mut values = serde_json::Deserializer::from_str(&source.text).into_iter::<IgnoredAny>();
-    match values.find_map(Result::err) {
-        // Other files may be YAML in flow style, which also starts with a brace.
-        Some(error) if source.name.ends_with(".json") => Err(TaskFileError {
+    match json::check_syntax(&source.text) {
+        Ok(()) => match json::check_limits(&source.text, Origin::Own) {
+            Ok(()) => Ok(true),
+            Err(error) => Err(malformed(source, error)),
+        },
+        Err(error) if source.name.ends_with(".json") => Err(TaskFileError {
             location: format!("{}:{}", source.name, error.line()),
             detail: format!("invalid JSON: {error}"),
             hint: String::new(),
         }),
-        error => Ok(error.is_none()),
+        // YAML in flow style also starts with a brace.
+        Err(_) => Ok(false),
     }
 }
 
-/// Fails for values that JSON cannot represent.
-fn yaml_to_json(yaml: Yaml) -> Result<serde_json::Value, String> {
-    Ok(match yaml {
-        Yaml::Null => serde_json::Value::Null,
-        Yaml::Bool(value) => value.into(),
-        Yaml::String(text) => text.into(),
-        Yaml::Number(number) => match (number.as_u64(), number.as_i64(), number.as_f64()) {
-            (Some(number), _, _) => number.into(),
-            (_, Some(number), _) => number.into(),
-            (_, _, Some(number)) if number.is_finite() => number.into(),
-            _ => return Err(format!("{number} is not a valid JSON number")),
-        },
-        Yaml::Sequence(list) => list.into_iter().map(yaml_to_json).collect::<Result<_, _>>()?,
-        Yaml::Mapping(map) => {
-            let entry = |(key, value)| match key {
-                Yaml::String(key) => Ok((key, yaml_to_json(value)?)),
-                Yaml::Number(key) => Ok((key.to_string(), yaml_to_json(value)?)),
-                Yaml::Bool(key) => Ok((key.to_string(), yaml_to_json(value)?)),
-                Yaml::Null | Yaml::Sequence(_) | Yaml::Mapping(_) | Yaml::Tagged(_) => {
-                    Err("a mapping key must be a string, a number or a boolean".to_owned())
-                }
-            };
-            map.into_iter().map(entry).collect::<Result<serde_json::Map<_, _>, _>>()?.into()
-        }
-        Yaml::Tagged(tagged) => {
-            return Err(format!("the YAML tag {} is not supported", tagged.tag));
-        }
-    })
-}
-
-fn malformed(source: &SourceFile, error: outline::Error) -> TaskFileError {
-    let outline::Error { line, detail, is_syntax } = error;
+fn malformed(source: &SourceFile, error: tree::Error) -> TaskFileError {
+    let tree::Error { line, detail, is_syntax } = error;
     TaskFileError {
         location: line
             .map_or_else(|| source.name.clone(), |line| format!("{}:{line}", source.name)),

@@ -1,63 +1,45 @@
-//! Parses YAML, and the JSON of importers, into values within a memory budget. Aliases are expanded,
-//! and merge keys (`<<`) are resolved from the inside out, so a merged mapping may contain a merge.
+//! Parses YAML within the limits on nesting, values and aliases. The parser reports one event at a
+//! time, so reading stops at the place where a text exceeds a limit.
 
-use std::cell::{Cell, RefCell};
-use std::fmt;
+#[cfg(test)]
+mod tests;
 
-use serde::de::{self, DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor};
-use serde_json::value::RawValue;
-use serde_norway::value::{Tag, TaggedValue};
-use serde_norway::{Mapping, Value};
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use super::outline::{self, Error, MAX_VALUES, Outline};
+use granit_parser::{ErrorKind, Event, Parser, ScalarStyle, ScanError, StrInput, Tag};
+use serde_json::Value;
+
+use super::tree::{Content, Converter, Error, Foreign, MAX_DEPTH, MAX_VALUES, Node, Origin};
 
 /// How far aliases may expand a text beyond its own size: enough for 100,000 tasks that share a
-/// few dozen fields. A value counts as [`VALUE_BYTES`] plus its text.
+/// dozen fields. A value counts as [`VALUE_BYTES`] plus its text.
 const MAX_EXPANSION: usize = 128 << 20;
 const VALUE_BYTES: usize = 32;
 
-/// The most repeated keys of a text that are listed.
-pub(crate) const MAX_REPEATED: usize = 1_000;
+/// The characters that end a line in YAML 1.1, and so in many programs, but not in YAML 1.2.
+pub(crate) const AMBIGUOUS_BREAKS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
 
-/// A document of another program's file.
-#[derive(Debug)]
-pub(crate) struct Foreign {
-    pub value: serde_json::Value,
-    /// The paths of the keys that appear more than once in their mapping. The last value counts.
-    pub repeated: Vec<String>,
-}
-
-/// Fails if the text exceeds a limit, and otherwise parses one document at a time. Stop at the
-/// first error: the parser repeats it forever.
+/// Parses one document at a time. Stop at the first error.
 pub(super) fn documents(text: &str) -> Result<impl Iterator<Item = Result<Value, Error>>, Error> {
-    let parser = Parser::for_yaml(text, outline::scan(text)?)?;
-    Ok(serde_norway::Deserializer::from_str(text).map(move |document| {
-        parser.values_left.set(MAX_VALUES + MAX_EXPANSION / VALUE_BYTES);
-        parser.yaml(document)
-    }))
+    let mut converter = Converter::new(Origin::Own, true);
+    Ok(Reader::new(text, Origin::Own)?.map(move |document| converter.value(&*document?)))
 }
 
-/// Parses all documents of a YAML text. They are in memory together, and so share one limit.
-pub(super) fn foreign_yaml(text: &str) -> Result<Vec<Foreign>, Error> {
-    let outline = outline::scan(text)?;
-    check_total(&outline)?;
-    let parser = Parser { allows_repeats: true, ..Parser::for_yaml(text, outline)? };
-    let documents = serde_norway::Deserializer::from_str(text);
-    documents.map(|document| parser.foreign(&parser.yaml(document)?)).collect()
+/// Parses all documents of another program's file.
+pub(super) fn foreign(text: &str) -> Result<Vec<Foreign>, Error> {
+    let mut converter = Converter::new(Origin::Foreign, true);
+    Reader::new(text, Origin::Foreign)?.map(|document| converter.foreign(&*document?)).collect()
 }
 
-/// As [`foreign_yaml`], for one JSON value or several in a row as `jq` prints them.
-pub(super) fn foreign_json(text: &str) -> Result<Vec<Foreign>, Error> {
-    check_total(&outline::scan(text)?)?;
-    let parser = Parser { allows_repeats: true, has_merges: false, ..Parser::new(usize::MAX) };
-    let read = |json: serde_json::Result<&RawValue>| {
-        let value = json.and_then(|json| parser.deserialize(json));
-        parser.foreign(&value.map_err(|error| parser.error(Some(error.line()), &error))?)
-    };
-    serde_json::Deserializer::from_str(text).into_iter().map(read).collect()
+/// The line of the value at `path` in a document, as in [`Node::line_of`].
+pub(super) fn line_of(text: &str, document: usize, path: &[&str]) -> Option<usize> {
+    let root = Reader::new(text, Origin::Own).ok()?.map_while(Result::ok).nth(document)?;
+    Some(root.line_of(path))
 }
 
-/// The likely cause of a syntax error. The parser may notice it some lines after it occurs.
+/// The likely cause of a syntax error. The parser may notice it some lines after it occurs, or
+/// report the start of the value before it.
 pub(super) fn syntax_hint(text: &str, line: Option<usize>) -> String {
     let line = line.unwrap_or(1).max(1);
     let failing = text.lines().nth(line - 1).unwrap_or_default();
@@ -72,268 +54,198 @@ pub(super) fn syntax_hint(text: &str, line: Option<usize>) -> String {
         text if text.contains('\u{a0}') => Some("has a no-break space; use an ordinary space"),
         _ => None,
     };
-    let nearby = text.lines().zip(1..=line).skip(line.saturating_sub(5));
-    let hints = nearby.filter_map(|(text, line)| Some(format!("line {line} {}", cause(text)?)));
-    hints.last().unwrap_or_default()
+    let hint = |(text, line): (&str, usize)| Some(format!("line {line} {}", cause(text)?));
+    let lines = text.lines().zip(1_usize..);
+    let earlier = lines.clone().take(line).skip(line.saturating_sub(5)).filter_map(hint).last();
+    earlier
+        .or_else(|| hint(lines.skip(line).find(|(text, _)| !text.is_empty())?))
+        .unwrap_or_default()
 }
 
-/// Refuses early what [`Parser`] would refuse after it has built the first values.
-fn check_total(outline: &Outline) -> Result<(), Error> {
-    if outline.values > MAX_VALUES { Err(too_many_values()) } else { Ok(()) }
+/// An iterator over the documents of a text.
+struct Reader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    origin: Origin,
+    /// The completed nodes of this document that have an anchor, by the parser's number for it.
+    anchors: BTreeMap<usize, Rc<Node>>,
+    values: usize,
+    expansion: usize,
 }
 
-fn too_many_values() -> Error {
-    let detail =
-        format!("the input has more than {MAX_VALUES} values; split it into several files");
-    Error::limit(None, detail)
-}
+impl Iterator for Reader<'_> {
+    type Item = Result<Rc<Node>, Error>;
 
-/// Builds the values of one text, and charges them to its budgets.
-struct Parser {
-    bytes_left: Cell<usize>,
-    values_left: Cell<usize>,
-    has_merges: bool,
-    allows_repeats: bool,
-    /// The repeated keys of this document. A path grows as its enclosing values are completed.
-    repeated: RefCell<Vec<String>>,
-    repeats_left: Cell<usize>,
-}
-
-impl Parser {
-    const fn new(bytes: usize) -> Self {
-        Self {
-            bytes_left: Cell::new(bytes),
-            values_left: Cell::new(MAX_VALUES + 1),
-            has_merges: true,
-            allows_repeats: false,
-            repeated: RefCell::new(Vec::new()),
-            repeats_left: Cell::new(MAX_REPEATED),
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.origin == Origin::Own {
+            self.values = 0;
         }
+        let document = self.node(0).transpose();
+        self.anchors.clear();
+        // A mistake can end the first value of a document early, so the end must be valid too.
+        if matches!(document, Some(Ok(_)))
+            && let Some(Err(error)) = self.parser.peek()
+        {
+            return Some(Err(malformed(&error)));
+        }
+        document
     }
+}
 
-    fn for_yaml(text: &str, outline: Outline) -> Result<Self, Error> {
-        if let Some(error) = outline.ambiguous_alias {
-            return Err(error);
-        }
+impl<'a> Reader<'a> {
+    fn new(text: &'a str, origin: Origin) -> Result<Self, Error> {
         // The parser would read a comment and the JSON after it as one string.
         let mut rest = text.lines().skip_while(|line| line.starts_with("//"));
         if text.starts_with("//") && rest.next().is_some_and(|line| line.starts_with(['{', '['])) {
-            let detail = "unexpected `//` at line 1".to_owned();
-            return Err(Error { line: Some(1), detail, is_syntax: true });
+            return Err(Error::syntax(1, "unexpected `//`"));
         }
-        // Only aliases make a text grow, and an alias starts with an asterisk.
-        let own_size = text.len().saturating_mul(if text.contains('*') { 8 } else { usize::MAX });
-        Ok(Self::new(own_size.saturating_add(MAX_EXPANSION)))
-    }
-
-    fn yaml(&self, document: serde_norway::Deserializer<'_>) -> Result<Value, Error> {
-        let line = |error: &serde_norway::Error| error.location().map(|location| location.line());
-        self.deserialize(document).map_err(|error| self.error(line(&error), &error))
-    }
-
-    fn foreign(&self, value: &Value) -> Result<Foreign, Error> {
-        let value = serde_json::to_value(value).map_err(|error| self.error(None, &error))?;
-        Ok(Foreign { value, repeated: self.repeated.take() })
-    }
-
-    fn error(&self, line: Option<usize>, error: &dyn fmt::Display) -> Error {
-        let detail = match self.values_left.get() {
-            0 if self.allows_repeats => return too_many_values(),
-            left if left == 0 || self.bytes_left.get() == 0 => {
-                format!("YAML aliases expand the file by more than {} MiB", MAX_EXPANSION >> 20)
-            }
-            _ => return Error { line, detail: error.to_string(), is_syntax: true },
+        if let Some((at, c)) = AMBIGUOUS_BREAKS.iter().find_map(|c| Some((text.find(*c)?, *c))) {
+            let detail = format!(
+                "some programs read the character U+{0:04X} as a line ending; remove it, or write \
+                 it as \\u{0:04X} in double quotes",
+                u32::from(c)
+            );
+            return Err(Error::unsupported(text[..at].split('\n').count(), detail));
+        }
+        // With these options, block scalars have the same values as in kubectl and PyYAML.
+        let options = granit_parser::options! {
+            block_scalar_eof_without_line_feed: true,
+            block_scalar_indent_at_least_one: true,
         };
-        Error::limit(None, detail)
+        let parser = Parser::new_from_str_with_options(text, options);
+        Ok(Self { parser, origin, anchors: BTreeMap::new(), values: 0, expansion: 0 })
     }
 
-    /// Builds a value, and adds its key or index to the paths of the repeated keys within it.
-    fn within<T>(&self, step: impl Fn() -> String, build: impl FnOnce() -> T) -> T {
-        let before = self.repeated.borrow().len();
-        let value = build();
-        for path in &mut self.repeated.borrow_mut()[before..] {
-            path.insert_str(0, &step());
-        }
-        value
-    }
-
-    fn repeat<E: de::Error>(&self, key: &Value) -> Result<(), E> {
-        if !self.allows_repeats {
-            let key = serde_json::to_string(key).unwrap_or_default();
-            return Err(E::custom(format!("duplicate entry with key {key}")));
-        }
-        if let Some(left) = self.repeats_left.get().checked_sub(1) {
-            self.repeats_left.set(left);
-            self.repeated.borrow_mut().push(path_step(key));
-        }
-        Ok(())
-    }
-}
-
-fn path_step(key: &Value) -> String {
-    match key.as_str() {
-        Some(key) => format!(".{key:.64}"),
-        None => format!(".{:.64}", serde_json::to_string(key).unwrap_or_default()),
-    }
-}
-
-/// Fails once the budget is used up.
-fn charge<E: de::Error>(left: &Cell<usize>, amount: usize) -> Result<(), E> {
-    left.set(left.get().saturating_sub(amount));
-    if left.get() == 0 { Err(E::custom("the document is too large")) } else { Ok(()) }
-}
-
-impl<'de> DeserializeSeed<'de> for &Parser {
-    type Value = Value;
-
-    fn deserialize<D: de::Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
-        charge(&self.values_left, 1)?;
-        charge(&self.bytes_left, VALUE_BYTES)?;
-        from.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for &Parser {
-    type Value = Value;
-
-    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("a YAML value (put a number of more than 64 bits in quotes)")
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
-        charge(&self.bytes_left, text.len())?;
-        Ok(text.into())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let mut list = Vec::new();
-        while let Some(item) =
-            self.within(|| format!("[{}]", list.len()), || items.next_element_seed(self))?
-        {
-            list.push(item);
-        }
-        Ok(Value::Sequence(list))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let (mut mapping, mut merged) = (Mapping::new(), Vec::new());
-        while let Some(key) = entries.next_key_seed(self)? {
-            if mapping.contains_key(&key) {
-                self.repeat(&key)?;
+    /// The next event that starts a node, with its line. `None` ends a collection or the text.
+    fn event(&mut self) -> Result<Option<(Event<'a>, usize)>, Error> {
+        for event in &mut self.parser {
+            let (event, span) = event.map_err(|error| malformed(&error))?;
+            if event.is_node() {
+                return Ok(Some((event, span.start.line())));
+            } else if matches!(event, Event::SequenceEnd { .. } | Event::MappingEnd { .. }) {
+                break;
             }
-            let mut value = self.within(|| path_step(&key), || entries.next_value_seed(self))?;
-            // Each `<<` counts, and a later one takes precedence.
-            if self.has_merges && key == "<<" {
-                match std::mem::take(&mut value) {
-                    Value::Sequence(list) => merged.extend(list.into_iter().rev()),
-                    one => merged.push(one),
+        }
+        Ok(None)
+    }
+
+    /// Reads the next node, which is inside `depth` lists and mappings.
+    fn node(&mut self, depth: usize) -> Result<Option<Rc<Node>>, Error> {
+        let Some((event, line)) = self.event()? else { return Ok(None) };
+        if let Some(anchor) = event.alias_id() {
+            return self.alias(anchor, depth, line).map(Some);
+        }
+        self.count(1, line)?;
+        let mut content = match event.scalar() {
+            Some((text, style)) => Content::Scalar(self.scalar(text, style, event.tag(), line)?),
+            None if depth == MAX_DEPTH => return Err(Error::too_deep(line)),
+            None => {
+                let mut children = Vec::new();
+                while let Some(child) = self.node(depth + 1)? {
+                    children.push(child);
                 }
+                let is_list = matches!(event, Event::SequenceStart { .. });
+                if is_list { Content::List(children) } else { Content::Mapping(children) }
             }
-            mapping.insert(key, value);
-        }
-        if self.has_merges {
-            mapping.remove("<<");
-        }
-        // The merged mappings are complete, because they were built by this function too.
-        for defaults in merged.into_iter().rev() {
-            let Value::Mapping(defaults) = defaults else {
-                return Err(de::Error::custom("`<<` takes a mapping or a list of mappings"));
-            };
-            for (key, value) in defaults {
-                mapping.entry(key).or_insert(value);
+        };
+        if let Some(tag) = event.tag().and_then(local_name) {
+            if self.origin == Origin::Own {
+                return Err(Error::unsupported(
+                    line,
+                    format!("the YAML tag {tag} is not supported"),
+                ));
             }
+            // An importer must not take `!Ref name` for the text `name`.
+            let entry = [Content::Scalar(tag.into()), content];
+            content = Content::Mapping(entry.map(|it| Rc::new(Node::new(it, line))).into());
         }
-        Ok(Value::Mapping(mapping))
+        let node = Rc::new(Node::new(content, line));
+        self.anchors.extend(event.anchor_id().map(|anchor| (anchor, Rc::clone(&node))));
+        Ok(Some(node))
     }
 
-    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
-        let (tag, contents) = tagged.variant::<String>()?;
-        if tag.is_empty() {
-            return Err(de::Error::custom("a YAML tag is empty"));
+    fn alias(&mut self, anchor: usize, depth: usize, line: usize) -> Result<Rc<Node>, Error> {
+        let node = self.anchors.get(&anchor).cloned();
+        let node = node.ok_or_else(|| Error::syntax(line, "an alias is inside its own anchor"))?;
+        self.expansion += node.values * VALUE_BYTES + node.bytes;
+        if self.expansion > MAX_EXPANSION {
+            let detail =
+                format!("YAML aliases expand the file by more than {} MiB", MAX_EXPANSION >> 20);
+            return Err(Error::unsupported(line, detail));
+        } else if depth + node.depth > MAX_DEPTH {
+            return Err(Error::too_deep(line));
         }
-        charge(&self.bytes_left, tag.len())?;
-        let value = contents.newtype_variant_seed(self)?;
-        Ok(Value::Tagged(Box::new(TaggedValue { tag: Tag::new(tag), value })))
+        self.count(if self.origin == Origin::Own { 1 } else { node.values }, line)?;
+        Ok(node)
+    }
+
+    fn count(&mut self, values: usize, line: usize) -> Result<(), Error> {
+        self.values += values;
+        if self.values > MAX_VALUES {
+            Err(Error::too_many_values(line, self.origin))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn scalar(
+        &self,
+        text: &str,
+        style: ScalarStyle,
+        tag: Option<&Tag>,
+        line: usize,
+    ) -> Result<Value, Error> {
+        let kind = tag.and_then(Tag::core_suffix).filter(|kind| *kind != "str");
+        let is_inferred = style.is_plain() && tag.is_none_or(|tag| local_name(tag).is_some());
+        if kind.is_none() && !is_inferred {
+            return Ok(text.into());
+        }
+        let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let is_integer = digits.starts_with(|c| matches!(c, '1'..='9'))
+            && digits.bytes().all(|byte| byte.is_ascii_digit());
+        // The library that writes YAML decides what a number is, so an export reads back the same.
+        let number = text.parse::<serde_norway::Number>().ok();
+        let value = match (kind, text, number) {
+            (None | Some("null"), "" | "~" | "null" | "Null" | "NULL", _) => Value::Null,
+            (None | Some("bool"), "true" | "True" | "TRUE", _) => true.into(),
+            (None | Some("bool"), "false" | "False" | "FALSE", _) => false.into(),
+            (None | Some("int"), _, Some(number)) if !number.is_f64() => serde_json::json!(number),
+            (None | Some("int"), ..) if is_integer => {
+                let detail = "an integer has more than 64 bits; write it in quotes";
+                return Err(Error::unsupported(line, detail));
+            }
+            (None | Some("float"), _, Some(number)) => {
+                if !number.is_finite() && self.origin == Origin::Own {
+                    return Err(Error::unsupported(
+                        line,
+                        format!("{text} is not a valid JSON number"),
+                    ));
+                }
+                number.as_f64().into()
+            }
+            (None, ..) => text.into(),
+            (Some(kind), ..) => {
+                return Err(Error::syntax(
+                    line,
+                    format!("the value does not match its tag !!{kind}"),
+                ));
+            }
+        };
+        Ok(value)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn yaml_documents(text: &str) -> Result<Vec<Value>, String> {
-        documents(text).and_then(Iterator::collect).map_err(|error| error.to_string())
-    }
-
-    fn parsed(text: &str) -> serde_json::Value {
-        serde_json::to_value(&yaml_documents(text).expect(text)[0]).expect("it is JSON too")
-    }
-
-    #[test]
-    fn chained_merges_keep_every_key() {
-        let list = parsed(
-            "- &base {dry_run: true, region: eu}\n\
-             - &mid {<<: *base, region: us, table: orders}\n\
-             - &top {limit: 5, <<: *mid}\n\
-             - {inner: [{<<: [{limit: 1}, *top, *base]}]}\n",
-        );
-        let expected =
-            |limit| json!({"dry_run": true, "region": "us", "table": "orders", "limit": limit});
-        assert_eq!(list[2], expected(5));
-        assert_eq!(list[3]["inner"][0], expected(1));
-    }
-
-    #[test]
-    fn redefined_anchor_never_gives_the_value_of_another_anchor() {
-        assert_eq!(parsed("[&a 1, *a, &a 2, *a]"), json!([1, 1, 2, 2]));
-        for text in ["[&a 1, &a 2, &b 3, *a]", "[&a 1, &a 2, *a, &b 3]", "[&a 1, &a 2, *a, &a 3]"] {
-            let error = yaml_documents(text).expect_err(text);
-            assert!(error.contains("&a is defined more than once"), "{error}");
+fn malformed(error: &ScanError) -> Error {
+    let (line, column) = (error.marker().line(), error.marker().col() + 1);
+    match error.kind() {
+        ErrorKind::RecursionLimitExceeded => Error::too_deep(line),
+        ErrorKind::PlainScalarStartsWithDashFlowIndicator => {
+            Error::syntax(line, "a lone - in brackets needs quotes; write \"-\"")
         }
+        kind => Error::syntax(line, format!("{kind} (column {column})")),
     }
+}
 
-    #[test]
-    fn alias_expansion_is_limited() {
-        let text = format!("- &a {}\n- [{}]", "x".repeat(1 << 20), "*a, ".repeat(10_000));
-        let error = yaml_documents(&text).expect_err("it expands to 10 GB");
-        assert!(error.contains("aliases expand the file by more than 128 MiB"), "{error}");
-    }
-
-    #[test]
-    fn foreign_documents_share_one_limit_on_values() {
-        let aliases = format!("- &a [{}]\n- [{}]", "1,".repeat(1_100), "*a,".repeat(1_000));
-        let errors = [
-            foreign_yaml(&format!("{aliases}\n---\n{aliases}")).err(),
-            foreign_json(&"1 ".repeat(MAX_VALUES + 1)).err(),
-        ];
-        for error in errors.map(|it| it.map(|error| error.detail).unwrap_or_default()) {
-            assert!(error.contains("more than 2000000 values"), "{error}");
-        }
-    }
+/// The name of a tag that one program defines for itself, such as `!Ref`.
+fn local_name(tag: &Tag) -> Option<String> {
+    Some(format!("{}{}", tag.handle(), tag.suffix())).filter(|name| name.starts_with('!'))
 }

@@ -24,11 +24,11 @@ pub(crate) fn crontab(
     previous: &[v1::TaskSpec],
 ) -> Result<Imported, String> {
     let options = crontab::Options { timezone, system, prefix: "", previous };
-    render(crontab::import(&crontab::decode(bytes.to_vec())?, &options))
+    render(crontab::import(&text(bytes)?, &options))
 }
 
 pub(crate) fn dkron(bytes: &[u8], timezone: &str, now: Timestamp) -> Result<Imported, String> {
-    render(dkron::import(&input::decode(bytes)?, timezone, now))
+    render(dkron::import(&text(bytes)?, timezone, now))
 }
 
 pub(crate) fn k8s(
@@ -38,7 +38,11 @@ pub(crate) fn k8s(
     args_as_command: bool,
 ) -> Result<Imported, String> {
     let options = k8s::ContainerOptions { docker, args_as_command };
-    render(k8s::import(&input::decode(bytes)?, timezone, options))
+    render(k8s::import(&text(bytes)?, timezone, options))
+}
+
+fn text(bytes: &[u8]) -> Result<String, String> {
+    input::decode(bytes).map_err(|error| error.to_string())
 }
 
 fn render(report: Result<Report, Failure>) -> Result<Imported, String> {

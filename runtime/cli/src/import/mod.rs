@@ -121,9 +121,7 @@ impl CrontabArgs {
     fn import(&self) -> Result<Report, Failure> {
         let path = &self.from.file;
         let timezone = self.from.zone()?.unwrap_or_else(local_zone);
-        let bytes = input::read_bytes(path, input::MAX_BYTES).map_err(Failure::usage)?;
-        let text = crontab::decode(bytes)
-            .map_err(|error| Failure::usage(format!("{}: {error}", input::name_of(path))))?;
+        let text = self.from.text()?;
         let mut previous = Vec::new();
         if let Some(file) = &self.keep_ids {
             let declared = files::read::declared(&files::read_sources(&[file], false)?)?;

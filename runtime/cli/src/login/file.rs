@@ -40,7 +40,7 @@ impl Login {
         if std::fs::metadata(path).map_or(true, |it| it.is_file() && it.len() == 0) {
             return Ok(None);
         }
-        let text = path.is_file().then(|| std::fs::read_to_string(path).ok()).flatten();
+        let text = path.is_file().then(|| dtask_client::text::read(path).ok()).flatten();
         let found = text.and_then(|it| Self::parse(&it).zip(AccessFile::parse(path, &it).ok()));
         found.map(Some).ok_or_else(|| {
             Failure::usage(format!("{} was not written by `dtask login`", path.display()))
@@ -82,7 +82,7 @@ pub(crate) fn saved_access(servers: ServerOption<'_>) -> Option<PathBuf> {
 /// Reads any access file. Fails if it holds a session that has expired.
 pub(crate) fn read_access(path: &Path) -> Result<AccessFile, Failure> {
     let wrong = |why: String| Failure::usage(format!("--access: {why}"));
-    let text = std::fs::read_to_string(path);
+    let text = dtask_client::text::read(path);
     let text = text.map_err(|error| wrong(format!("cannot read {}: {error}", path.display())))?;
     if let Some(Login { url, subject, expires_at, .. }) =
         Login::parse(&text).filter(Login::has_expired)

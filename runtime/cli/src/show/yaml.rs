@@ -4,6 +4,8 @@
 
 use serde_json::Value;
 
+use crate::files::input::AMBIGUOUS_BREAKS;
+
 /// Formats a value as one YAML document. The library cannot choose the style of a scalar, so the
 /// affected scalars get a prefix that forces the style and is then removed from the output.
 pub(crate) fn to_string(mut value: Value) -> Result<String, serde_norway::Error> {
@@ -12,32 +14,42 @@ pub(crate) fn to_string(mut value: Value) -> Result<String, serde_norway::Error>
     while json.contains(&marker) {
         marker = format!("marker{}", uuid::Uuid::now_v7().simple());
     }
-    // A scalar that starts with `@` must be quoted; one that starts with a letter stays plain.
-    let (quoted, plain) = (format!("@{marker}"), format!("x{marker}"));
-    mark(&mut value, &quoted, &plain);
-    Ok(serde_norway::to_string(&value)?.replace(&quoted, "").replace(&plain, ""))
+    mark(&mut value, &marker);
+    let text = serde_norway::to_string(&value)?;
+    Ok(["\\0", "@", "x"].iter().fold(text, |text, it| text.replace(&format!("{it}{marker}"), "")))
 }
 
-fn mark(value: &mut Value, quoted: &str, plain: &str) {
+/// Adds the prefix that forces the style of a string. A NUL needs double quotes, in which line
+/// endings are escaped, and a leading `@` needs quotes of any kind.
+fn mark_string(text: &mut String, marker: &str) {
+    if text.contains(AMBIGUOUS_BREAKS) {
+        text.insert_str(0, &format!("\0{marker}"));
+    } else if needs_quotes(text) {
+        text.insert_str(0, &format!("@{marker}"));
+    }
+}
+
+fn mark(value: &mut Value, marker: &str) {
     match value {
-        Value::String(text) if needs_quotes(text) => text.insert_str(0, quoted),
+        Value::String(text) => mark_string(text, marker),
         Value::Number(number) => {
             // YAML 1.1 reads `1e21` as a string: a float needs a point and a signed exponent.
             if let Some((digits, exponent)) = number.to_string().split_once('e') {
                 let point = if digits.contains('.') { "" } else { ".0" };
                 let sign = if exponent.starts_with(['+', '-']) { "" } else { "+" };
-                *value = format!("{plain}{digits}{point}e{sign}{exponent}").into();
+                // A scalar that starts with a letter stays plain.
+                *value = format!("x{marker}{digits}{point}e{sign}{exponent}").into();
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| mark(item, quoted, plain)),
+        Value::Array(items) => items.iter_mut().for_each(|item| mark(item, marker)),
         Value::Object(members) => {
-            for (key, mut member) in std::mem::take(members) {
-                mark(&mut member, quoted, plain);
-                let key = if needs_quotes(&key) { format!("{quoted}{key}") } else { key };
+            for (mut key, mut member) in std::mem::take(members) {
+                mark_string(&mut key, marker);
+                mark(&mut member, marker);
                 members.insert(key, member);
             }
         }
-        Value::Null | Value::Bool(_) | Value::String(_) => {}
+        Value::Null | Value::Bool(_) => {}
     }
 }
 
@@ -89,6 +101,13 @@ mod tests {
         for text in ["1h30m", "30 2 * * 1-5", "12-25", "./run", "north", "marker", "xmarker"] {
             assert_eq!(written(json!([text, "no"])), format!("- {text}\n- 'no'\n"));
         }
+    }
+
+    #[test]
+    fn characters_that_end_a_line_only_in_yaml_1_1_are_escaped() {
+        let value = json!({"a\u{2029}": ["a\u{2028}b\n", "\u{85}"]});
+        let text = written(value.clone());
+        assert_eq!(crate::files::input::yaml_documents(&text).expect(&text)[0].value, value);
     }
 
     #[test]

@@ -9,7 +9,6 @@ use dtask_core::spec::text::{parse_end_time, parse_time};
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use dtask_server::convert;
-use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::parse::{duration_ms, enum_value, number, parse_ms};
@@ -390,12 +389,7 @@ pub(crate) fn value(option: &str, noun: &str, text: &str) -> Result<Bytes, Failu
         let name = input::name_of(Path::new(path));
         out::note(&format!("note: {option}: {name} is empty, so the {noun} is empty"));
     }
-    // A byte order mark makes JSON unreadable for handlers. Any other payload keeps its bytes.
-    let is_marked =
-        [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"].iter().any(|it| bytes.starts_with(it));
-    let json = is_marked.then(|| input::decode(&bytes[..]).ok()).flatten();
-    let json = json.filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());
-    Ok(json.map_or_else(|| bytes.into(), Bytes::from))
+    Ok(bytes.into())
 }
 
 /// Reads the file that an option names, or standard input for `-`, up to the size of a payload.
@@ -409,15 +403,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn payload_file_loses_a_byte_order_mark_only_if_it_is_json() {
+    fn payload_file_is_sent_unchanged() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         let read = |bytes: &[u8]| {
             std::fs::write(file.path(), bytes).expect("it is written");
             payload(&format!("@{}", file.path().display()))
         };
-        assert_eq!(read("\u{feff}{\"n\": 1}".as_bytes()).expect("JSON"), "{\"n\": 1}");
-        for kept in ["\u{feff}a,b\r\n", "{\"n\": 1}\r\n"] {
-            assert_eq!(read(kept.as_bytes()).expect(kept), kept);
+        for kept in [&b"\xef\xbb\xbf{\"n\": 1}\r\n"[..], b"\xff\xfe1\0", b"caf\xe9\r"] {
+            assert_eq!(read(kept).expect("any bytes"), kept);
         }
         let large = read(&vec![0; limits::PAYLOAD_BYTES_MAX + 1]).expect_err("it is too large");
         assert!(large.message.contains("limit of 1 MiB"), "{large}");

@@ -18,7 +18,7 @@ pub struct AccessFile {
 
 impl AccessFile {
     pub fn read(path: &Path) -> Result<Self, String> {
-        let text = std::fs::read_to_string(path);
+        let text = crate::text::read(path);
         let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         Self::parse(path, &text)
     }

@@ -67,7 +67,7 @@ impl ClusterKeys {
         let shown = path.display();
         let cannot = |error| format!("cannot read {shown}: {error}");
         check_permissions(path)?;
-        Self::parse(&fs::read_to_string(path).map_err(cannot)?).map_err(|why| {
+        Self::parse(&crate::text::read(path).map_err(cannot)?).map_err(|why| {
             format!("{shown}: {why}; create a cluster key with `dtask cluster key FILE`")
         })
     }

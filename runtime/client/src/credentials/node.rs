@@ -77,7 +77,7 @@ impl CredentialSource {
         };
         let wrong =
             |error: &dyn std::fmt::Display| format!("--node-ca {}: {error}", path.display());
-        let ca_certificates = std::fs::read_to_string(&path).map_err(|error| wrong(&error))?;
+        let ca_certificates = crate::text::read(&path).map_err(|error| wrong(&error))?;
         if ca_certificates.contains("PRIVATE KEY") {
             return Err(wrong(
                 &"the file contains a private key; remove the key, because this file is copied \

@@ -42,7 +42,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// Like [`tls_connector_trusting`], with the certificates in a PEM file, if there is one.
 pub fn tls_connector_for(ca_file: Option<&std::path::Path>) -> Result<TlsConnector, String> {
     let Some(path) = ca_file else { return Ok(tls_connector()) };
-    let pem = std::fs::read_to_string(path).map_err(|error| error.to_string());
+    let pem = crate::text::read(path).map_err(|error| error.to_string());
     pem.and_then(|pem| tls_connector_trusting(&pem))
         .map_err(|why| format!("{}: {why}", path.display()))
 }

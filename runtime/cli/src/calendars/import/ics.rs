@@ -13,7 +13,6 @@ use super::closures::Closures;
 use super::condition::{Condition, fold};
 use super::event::{Event, Occurrence, Zones, text};
 use super::{one_line, printable};
-use crate::files::input;
 
 /// Limits the parser's memory, which is far larger than a file of tiny values.
 const VALUES_MAX: usize = 1_000_000;
@@ -23,18 +22,6 @@ const PARAMETER_BYTES_MAX: usize = 512;
 const TYPE_WORDS_MAX: usize = 5;
 const RULE_PARTS: &str = "FREQ UNTIL BYSECOND BYMINUTE BYHOUR BYDAY BYMONTHDAY BYYEARDAY BYWEEKNO \
      BYMONTH BYSETPOS WKST";
-
-/// Decodes a file whose lines may be folded inside a UTF-8 character.
-pub(super) fn decode(mut bytes: Vec<u8>) -> Result<String, String> {
-    input::decode(&bytes[..]).or_else(|_| {
-        for at in 0..bytes.len() {
-            if let [.., before, b'\n', b' ' | b'\t', 0x80..0xc0] = bytes[..=at] {
-                bytes[at - 2 - usize::from(before == b'\r')..=at].rotate_right(1);
-            }
-        }
-        input::decode(bytes)
-    })
-}
 
 pub(super) fn is_icalendar(text: &str) -> bool {
     let is_begin = |it: &str| it.eq_ignore_ascii_case("BEGIN:V");

@@ -19,7 +19,6 @@ mod tests;
 
 use std::path::PathBuf;
 
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use clap::{Args, FromArgMatches as _};
 use dtask_core::spec::draft::check_id;
 use dtask_core::time::Timestamp;
@@ -33,8 +32,6 @@ use crate::import::{Rendered, local_zone};
 use crate::show::out;
 
 const DAY_SECONDS: i64 = 86_400;
-/// Limits the time for guessing an encoding.
-const SAMPLE_BYTES: usize = 64 << 10;
 const EPOCH: Date = date(1970, 1, 1);
 
 /// `dtask calendar import`
@@ -106,15 +103,8 @@ impl CalendarImportArgs {
         for file in files {
             let (name, bytes) = file?;
             closures.start_file(&name);
-            let read =
-                decode(&bytes, &mut closures).and_then(|text| match ics::is_icalendar(&text) {
-                    true => ics::read(&text, &mut closures),
-                    false if is_json(&text) => Err("it is JSON, which is not supported; use the \
-                    publisher's iCalendar or CSV file, or write one date on each line with jq -r"
-                        .to_owned()),
-                    false => list::read(&text, &mut closures),
-                });
-            read.map_err(|error| Failure::usage(format!("{name}: {error}")))?;
+            read(&bytes, &mut closures)
+                .map_err(|error| Failure::usage(format!("{name}: {error}")))?;
         }
         closures.render()
     }
@@ -134,26 +124,17 @@ pub(crate) fn import_bytes(
     args.import([Ok(("input".to_owned(), bytes.to_vec()))], zone, now)
 }
 
-/// Decodes Unicode, or else guesses the encoding. A wrong guess can only garble names, because
-/// dates and separators are ASCII.
-fn decode(bytes: &[u8], closures: &mut Closures<'_>) -> Result<String, String> {
-    ics::decode(bytes.to_vec()).or_else(|error| {
-        if bytes.contains(&0) || encoding_rs::Encoding::for_bom(bytes).is_some() {
-            return Err(error);
-        }
-        let start = encoding_rs::Encoding::ascii_valid_up_to(bytes).saturating_sub(2);
-        let end = bytes.len().min(start + SAMPLE_BYTES);
-        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-        detector.feed(&bytes[start..end], end == bytes.len());
-        let encoding = match bytes.iter().filter(|byte| !byte.is_ascii()).count() {
-            // Too few to tell, so the most common encoding is the best guess.
-            0..4 => encoding_rs::WINDOWS_1252,
-            _ => detector.guess(None, Utf8Detection::Deny),
-        };
-        let message = "it is not UTF-8; if names look wrong, save it as UTF-8. Guessed encoding";
-        closures.advise(encoding.name(), message);
-        input::decode(encoding.decode_without_bom_handling(bytes).0.as_bytes())
-    })
+fn read(bytes: &[u8], closures: &mut Closures<'_>) -> Result<(), String> {
+    let text = input::decode(bytes).map_err(|error| error.to_string())?;
+    // No row or property has a use for a carriage return, so each one ends a line.
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    match ics::is_icalendar(&text) {
+        true => ics::read(&text, closures),
+        false if is_json(&text) => Err("it is JSON, which is not supported; use the publisher's \
+            iCalendar or CSV file, or write one date on each line with jq -r"
+            .to_owned()),
+        false => list::read(&text, closures),
+    }
 }
 
 /// Also recognizes JSON Lines and a download that was cut short, but not a title in brackets.

@@ -17,7 +17,6 @@ use self::line::Job;
 use super::report::{Entry, MISFIRE_NOTE, Report};
 use super::{schedule, shell};
 use crate::failure::Failure;
-use crate::files::input;
 
 const HEADER: &str = "\
 Written by `dtask import crontab`. These fields keep cron's behavior; remove one to get DTask's default:
@@ -31,9 +30,9 @@ const WORKER_NOTE: &str = "unlike under cron, a command runs on any one worker (
     are killed after `--child-grace`. Its output is stored (`dtask task logs ID`), not mailed";
 
 const IDS_NOTE: &str = "an id is derived from the command, so give each crontab its own \
-    `--prefix` if you import several. An id can differ from that of an earlier import, also from DTask \
-    0.1.0: pass the earlier output as `--keep-ids FILE` or apply with `--owner NAME --prune`; otherwise a \
-    job can run twice";
+    `--prefix` if you import several. An id can differ from that of an earlier import: pass the \
+    earlier output as `--keep-ids FILE` or apply with `--owner NAME --prune`; otherwise a job can \
+    run twice";
 
 /// Variables that configure cron itself. A command gets one only if it mentions the name.
 const CRON_VARIABLES: [&str; 6] =
@@ -59,23 +58,6 @@ pub(super) fn is_system_path(path: &Path) -> bool {
         path.ends_with("etc/crontab") || path.parent().is_some_and(|it| it.ends_with("cron.d"))
     };
     path != Path::new("-") && matches(&std::path::absolute(path).unwrap_or_default())
-}
-
-/// Decodes a crontab. Cron ignores the encoding, so old files have comments in Latin-1. Those are
-/// converted. Any other line must be UTF-8, because converting a command would change it.
-pub(super) fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-        return input::decode(bytes);
-    }
-    let mut converted = Vec::with_capacity(bytes.len());
-    for line in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
-        if line.trim_ascii_start().starts_with(b"#") && std::str::from_utf8(line).is_err() {
-            converted.extend(line.iter().copied().map(char::from).collect::<String>().bytes());
-        } else {
-            converted.extend(line);
-        }
-    }
-    input::decode(converted)
 }
 
 /// Fails if the text is not a crontab, or if the result is too large.

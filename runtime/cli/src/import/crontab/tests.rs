@@ -136,12 +136,9 @@ fn encodings_and_line_endings_do_not_change_the_result() {
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         text.replace('\n', "\r\n").into_bytes(),
         text.replace('\n', "\r").into_bytes(),
-        text.chars().map(|c| c as u8).collect(),
     ] {
-        assert_eq!(run(&decode(bytes).expect("text")).file, expected);
+        assert_eq!(run(&crate::files::input::decode(&bytes).expect("text")).file, expected);
     }
-    let latin1_command = b"# ok\n0 1 * * * rm caf\xe9\n".to_vec();
-    assert!(decode(latin1_command).is_err_and(|error| error.contains("line 2")));
     assert!(import("A=1\r0 1 * * * ./one\n", &options()).is_err());
 }
 

@@ -178,7 +178,7 @@ fn long_and_non_ascii_names_are_kept() {
 
 #[test]
 fn input_that_is_not_a_job_list_is_an_error() {
-    let deep = "[".repeat(100_000);
+    let deep = "[".repeat(100_000) + &"]".repeat(100_000);
     for (text, message) in [
         (r#"{"error":"unauthorized"}"#, "but the error \"unauthorized\""),
         ("null", "not a list of Dkron jobs"),

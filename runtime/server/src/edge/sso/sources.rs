@@ -41,6 +41,5 @@ pub(super) fn read_text(path: &Path) -> Result<String, String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(wrong(&"it is larger than 1 MiB"));
     }
-    let text = String::from_utf8(bytes).map_err(|_| wrong(&"it is not UTF-8; save it as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    dtask_client::text::decode(&bytes).map_err(|it| wrong(&it))
 }

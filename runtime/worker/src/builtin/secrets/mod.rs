@@ -122,7 +122,7 @@ impl Secrets {
         if let Some(directory) = &self.directory {
             let path = directory.join(name);
             match read(&path) {
-                Ok(bytes) => return checked(decode(bytes)),
+                Ok(bytes) => return checked(decode(&bytes, &path)),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
                     return checked(Err(format!(
@@ -162,27 +162,17 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Removes what editors and `echo` add to a value: a byte order mark, and the line ending of a
 /// single line. A value of several lines, such as a PEM key, keeps its line endings.
-fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-    };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text.ok_or(NOT_TEXT)?;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+fn decode(bytes: &[u8], path: &Path) -> Result<String, String> {
+    let text = dtask_client::text::decode(bytes).map_err(|error| {
+        format!("cannot be read from {}: {error}, and binary data as base64", path.display())
+    })?;
     let trimmed = text.trim_end_matches(['\r', '\n']);
-    Ok(if trimmed.contains('\n') { text } else { trimmed }.to_owned())
+    Ok(if trimmed.contains('\n') { text } else { trimmed.to_owned() })
 }
 
 fn check(value: String) -> Result<String, String> {
     match value.len() {
         0 => Err("is empty".to_owned()),
-        1..=SECRET_BYTES_MAX if value.contains('\0') => Err(NOT_TEXT.to_owned()),
         1..=SECRET_BYTES_MAX => Ok(value),
         _ => Err(format!("exceeds the limit of {SECRET_BYTES_MAX} bytes")),
     }

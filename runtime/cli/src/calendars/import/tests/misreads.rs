@@ -242,21 +242,30 @@ fn list_in_one_format_is_read_exactly_or_is_ambiguous() {
 }
 
 #[test]
-fn legacy_encoding_is_read_and_named() {
-    for (encoding, name) in [
-        (encoding_rs::WINDOWS_1252, "Fête de la Libération"),
-        (encoding_rs::WINDOWS_1252, "Fête"),
-        (encoding_rs::SHIFT_JIS, "みどりの日と振替休日"),
-        (encoding_rs::WINDOWS_1251, "День защитника Отечества"),
-    ] {
-        let event = format!("DTSTART:20270503 | SUMMARY:{name}");
-        for text in [format!("2027-05-03;{name}\r\n"), ics(&[&event])] {
-            let output = import("", &[&encoding.encode(&text).0]).expect(name);
-            assert_eq!(output.closed, [format!("2027-05-03 {name}")]);
-            assert_has(&output.stderr, &["warning", encoding.name()]);
-        }
+fn legacy_encoding_is_refused() {
+    let event = ics(&["DTSTART:20270503 | SUMMARY:Fête"]);
+    for text in ["2027-05-03;Fête\r\n", &event, "PK\x03\x04\0ÿ"] {
+        let latin1: Vec<u8> = text.chars().map(|c| c as u8).collect();
+        assert_has(&import("", &[&latin1]).expect_err(text), &["save the file as UTF-8"]);
     }
-    assert_has(&import("", &[b"PK\x03\x04\0\xff"]).expect_err("binary"), &["UTF-8"]);
+}
+
+#[test]
+fn lone_carriage_return_ends_a_row_even_among_line_feeds() {
+    for text in ["# Bank\r2027-05-03,A\r2027-05-04,B\n", "2027-05-03,A\r\r\n2027-05-04,B\r\r\n"] {
+        let output = import("", &[text.as_bytes()]).expect(text);
+        assert_eq!(output.closed, ["2027-05-03 A", "2027-05-04 B"]);
+    }
+}
+
+#[test]
+fn quoted_cells_survive_a_byte_order_mark_and_an_open_quote_hides_no_row() {
+    let text =
+        "\u{feff}\"A, b\",\"2027-05-03\"\r\n2027-05-04, \"C \"\"d\"\"\r\ne\"\r\n2027-05-05,5\" f";
+    let closed = import("", &[text.as_bytes()]).expect(text).closed;
+    assert_eq!(closed, ["2027-05-03 A, b", "2027-05-04 C \"d\" e", "2027-05-05 5\" f"]);
+    let error = import("", &[b"2027-05-03,\"A\n2027-05-04,B\n"]).expect_err("an open quote");
+    assert_has(&error, &["line 1: a quotation mark is not closed"]);
 }
 
 #[test]

@@ -220,8 +220,10 @@ fn folded_and_escaped_names_survive_any_line_ending() {
     for ending in ["\r\n", "\n"] {
         let file = file.replace("\r\n", ending);
         let (head, tail) = file.split_once('~').expect("the marker");
-        let folded = [head.as_bytes(), b"\xc3", ending.as_bytes(), b" \xaa", tail.as_bytes()];
-        let output = import("", &[&folded.concat().repeat(2)]).expect("two calendars in a row");
+        let inside = [head.as_bytes(), b"\xc3", ending.as_bytes(), b" \xaa", tail.as_bytes()];
+        assert_has(&import("", &[&inside.concat()]).expect_err("half a character"), &["UTF-8"]);
+        let folded = format!("{head}ê{ending} {tail}").repeat(2);
+        let output = import("", &[folded.as_bytes()]).expect("two calendars in a row");
         assert_eq!(output.closed, ["2027-07-14 Fête, \"a\": b; c\\"]);
     }
 }
