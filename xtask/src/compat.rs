@@ -12,22 +12,22 @@ use anyhow::{Context as _, Result};
 use crate::binaries;
 use crate::stages::check;
 
-/// The commit of each release, and whether it has SDKs.
-pub(crate) const RELEASES: [(&str, bool); 4] =
-    [("a33e213", false), ("e756e8d6", true), ("dc315614", true), ("807a88ed", true)];
+/// The commit of each release whose data must open, oldest first.
+const DATA_RELEASES: [&str; 5] = ["a33e213", "e756e8d6", "dc315614", "807a88ed", "e147067b"];
+/// The only release from which a cluster upgrades node by node, and whose API is kept.
+pub(crate) const PREVIOUS: &str = "e147067b";
 
-/// Prepares the releases, and passes `words` on to `dtask-compat`.
+/// Prepares the releases that the cases in `words` need, and passes `words` on to `dtask-compat`.
 pub(crate) fn run(words: &[&str]) -> Result<()> {
     let cache = std::path::absolute("target/compat")?;
-    if words != ["--list"] {
-        for (release, has_sdks) in RELEASES {
-            let folder = cache.join(release);
-            fs::create_dir_all(&folder)?;
-            provide_binary(release, &folder)?;
-            if has_sdks && words.first() != Some(&"--fixtures") {
-                install_sdks(release, &folder)?;
-            }
-        }
+    // The name of a case starts with its release.
+    let is_wanted = |start: &str| words.is_empty() || words.iter().any(|it| it.starts_with(start));
+    for release in DATA_RELEASES.into_iter().filter(|release| is_wanted(release)) {
+        fs::create_dir_all(cache.join(release))?;
+        provide_binary(release, &cache.join(release))?;
+    }
+    if is_wanted(&format!("{PREVIOUS}-rolling")) {
+        install_sdks(PREVIOUS, &cache.join(PREVIOUS))?;
     }
     let dtask = binaries::release()?;
     binaries::build_debug(&["--bin=dtask-compat"])?;

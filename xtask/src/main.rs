@@ -54,8 +54,8 @@ Commands:
       --short                 Run only the cases that `test real` runs
   compat [CASE…]            Build the earlier releases and test upgrades of real clusters
       --list                  List the cases
-      --fixtures [RELEASE…]   Regenerate the archives in tests/releases
-  semver                    Compare the Rust SDK's API with each release (requires
+      --fixtures RELEASE      Record the missing archives of a release in tests/releases
+  semver                    Compare the Rust SDK's API with the previous release (requires
                             cargo-semver-checks). With DTASK_LONG=1, `test sdk` does this too
   screens                   Save a screenshot of each web UI page in target/screens
       --picture               Regenerate the screenshot in README.md instead

@@ -1,7 +1,7 @@
-//! `cargo xtask semver`: compares the Rust SDK's public API with that of each release.
+//! `cargo xtask semver`: compares the Rust SDK's public API with that of the previous release.
 //!
 //! This module generates the API descriptions itself, because `cargo-semver-checks` would ignore
-//! the lock files and check every dependency once for each release.
+//! the lock files and check every dependency twice.
 
 use std::fs;
 use std::path::{Path, PathBuf, absolute};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf, absolute};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::command::{cargo, check, succeeds};
-use crate::compat::{RELEASES, export};
+use crate::compat::{PREVIOUS, export};
 
 const FOLDER: &str = "target/semver";
 
@@ -20,18 +20,15 @@ pub(crate) fn run() -> Result<()> {
     );
     let folder = absolute(FOLDER)?;
     let current = describe(Path::new("."), folder.join("current.json"))?;
-    for (release, _) in RELEASES.into_iter().filter(|(_, has_sdks)| *has_sdks) {
-        let baseline = folder.join(format!("{release}.json"));
-        if !baseline.exists() {
-            fs::create_dir_all(folder.join(release))?;
-            describe(&export(release, &folder.join(release))?, baseline.clone())?;
-        }
-        // Without a release type, a new 0.x version would be allowed to break anything.
-        let mut compare = cargo(&["semver-checks", "--release-type=minor"]);
-        compare.arg("--baseline-rustdoc").arg(baseline).arg("--current-rustdoc").arg(&current);
-        check(compare).with_context(|| format!("the SDK breaks the API of release {release}"))?;
+    let baseline = folder.join(format!("{PREVIOUS}.json"));
+    if !baseline.exists() {
+        fs::create_dir_all(folder.join(PREVIOUS))?;
+        describe(&export(PREVIOUS, &folder.join(PREVIOUS))?, baseline.clone())?;
     }
-    Ok(())
+    // Without a release type, a new 0.x version would be allowed to break anything.
+    let mut compare = cargo(&["semver-checks", "--release-type=minor"]);
+    compare.arg("--baseline-rustdoc").arg(baseline).arg("--current-rustdoc").arg(current);
+    check(compare).with_context(|| format!("the SDK breaks the API of release {PREVIOUS}"))
 }
 
 /// Writes the rustdoc JSON of the SDK in `workspace` to `file`, and returns that path.

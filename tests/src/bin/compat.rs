@@ -1,14 +1,17 @@
 //! Upgrades real clusters of earlier releases. `cargo xtask compat` prepares and runs this program.
 //!
-//! Usage: `dtask-compat RELEASES DTASK [--list | --fixtures [RELEASE…] | CASE…]`. `RELEASES` has a
+//! Usage: `dtask-compat RELEASES DTASK [--list | --fixtures RELEASE | CASE…]`. `RELEASES` has a
 //! directory for each release, and `DTASK` is the current binary.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use dtask_tests::releases::{
-    A33E213, DC315614, E756E8D6, Layout, RELEASES, V0_3_0, fixture, live, sessions, verify,
+    A33E213, BELOW_FLOOR, DC315614, E756E8D6, Layout, PREVIOUS, RELEASES, V0_4_0, V0_4_0_HELD,
+    fixture, live, sessions, verify,
 };
+
+const CLUSTERS: [Layout; 2] = [Layout::ClusterSqlite, Layout::ClusterPostgres];
 
 type Case<'a> = (String, Box<dyn Fn() -> Result<()> + 'a>);
 
@@ -24,41 +27,37 @@ fn main() -> Result<()> {
     let cases = cases(&releases, &dtask, &archive);
     match wanted {
         ["--list"] => cases.iter().for_each(|(name, _)| println!("{name}")),
-        ["--fixtures"] => write_fixtures(&releases, &RELEASES)?,
-        ["--fixtures", named @ ..] => write_fixtures(&releases, named)?,
+        ["--fixtures", release] => write_fixtures(&releases, release)?,
+        ["--fixtures", ..] => bail!("usage: cargo xtask compat --fixtures RELEASE"),
         _ => run(&cases, wanted)?,
     }
     Ok(())
 }
 
+/// Each name starts with the commit of the release that the case needs.
 fn cases<'a>(releases: &'a Path, new: &'a Path, archive: &'a Path) -> Vec<Case<'a>> {
-    let old = move |release: &str| releases.join(release).join("dtask");
     let mut cases: Vec<Case<'a>> = Vec::new();
-    for layout in Layout::COMMITTED.into_iter().chain([Layout::ClusterPostgres]) {
-        let case = move || {
-            fixture::generate(A33E213, &old(A33E213), layout, archive)?;
-            verify::upgrade(A33E213, layout, archive, new)
-        };
-        cases.push((format!("{A33E213}-{}", layout.name()), Box::new(case)));
+    for layout in CLUSTERS {
+        let case = move || live::rolling_upgrade(&releases.join(PREVIOUS), layout, new);
+        cases.push((format!("{PREVIOUS}-rolling-{}", layout.name()), Box::new(case)));
     }
-    let mixed = move || {
-        let archive = fixture::committed(A33E213, Layout::ClusterSqlite);
-        live::mixed_cluster_is_refused(&archive, &old(A33E213), new)
-    };
-    cases.push((format!("{A33E213}-mixed-cluster"), Box::new(mixed)));
-    for (release, name, level) in [
-        (E756E8D6, "rolling", 1),
-        (DC315614, "level-1-rolling", 1),
-        (DC315614, "rolling", 2),
-        (V0_3_0, "level-2-rolling", 2),
-        (V0_3_0, "rolling", 3),
-    ] {
-        for layout in [Layout::ClusterSqlite, Layout::ClusterPostgres] {
-            let case = move || live::rolling_upgrade(releases, release, level, layout, new);
-            cases.push((format!("{release}-{name}-{}", layout.name()), Box::new(case)));
+    for release in BELOW_FLOOR {
+        let mixed =
+            move || live::mixed_cluster_is_refused(release, &binary(releases, release), new);
+        cases.push((format!("{release}-mix-is-refused"), Box::new(mixed)));
+        for layout in CLUSTERS {
+            let case = move || {
+                fixture::generate(release, &binary(releases, release), layout, archive)?;
+                verify::upgrade(release, layout, archive, new)
+            };
+            cases.push((format!("{release}-stop-all-{}", layout.name()), Box::new(case)));
         }
     }
     cases
+}
+
+fn binary(releases: &Path, release: &str) -> PathBuf {
+    releases.join(if release == V0_4_0_HELD { V0_4_0 } else { release }).join("dtask")
 }
 
 fn run(cases: &[Case<'_>], wanted: &[&str]) -> Result<()> {
@@ -83,20 +82,24 @@ fn run(cases: &[Case<'_>], wanted: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn write_fixtures(releases: &Path, wanted: &[&str]) -> Result<()> {
-    for release in wanted {
-        ensure!(RELEASES.contains(release), "`{release}` is not one of the releases {RELEASES:?}");
-        let dtask = releases.join(release).join("dtask");
-        if *release == V0_3_0 {
-            let archive = sessions::committed(release);
-            sessions::generate(&dtask, &archive)?;
-            println!("wrote {}", archive.display());
+/// Writes the archives of `release` that do not exist. A recorded archive is never replaced.
+fn write_fixtures(releases: &Path, release: &str) -> Result<()> {
+    ensure!(RELEASES.contains(&release), "`{release}` is not one of the releases {RELEASES:?}");
+    let dtask = binary(releases, release);
+    let write = |archive: PathBuf, generate: &dyn Fn(&Path) -> Result<()>| {
+        let is_missing = !archive.exists();
+        if is_missing {
+            generate(&archive)?;
         }
-        for layout in Layout::COMMITTED {
-            let archive = fixture::committed(release, layout);
-            fixture::generate(release, &dtask, layout, &archive)?;
-            println!("wrote {}", archive.display());
-        }
+        println!("{} {}", if is_missing { "wrote" } else { "kept" }, archive.display());
+        anyhow::Ok(())
+    };
+    let held = (release == V0_4_0).then_some((V0_4_0_HELD, Layout::ClusterSqlite));
+    for (name, layout) in Layout::COMMITTED.map(|it| (release, it)).into_iter().chain(held) {
+        write(fixture::committed(name, layout), &|to| fixture::generate(name, &dtask, layout, to))?;
+    }
+    if ![A33E213, E756E8D6, DC315614].contains(&release) {
+        write(sessions::committed(release), &|to| sessions::generate(release, &dtask, to))?;
     }
     Ok(())
 }

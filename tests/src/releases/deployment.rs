@@ -66,6 +66,8 @@ pub(super) struct Deployment {
     pub(super) history: String,
     /// Further variables for processes that start from now on.
     pub(super) environment: Vec<(String, String)>,
+    /// The value of `--max-level` for nodes that start from now on.
+    pub(super) max_level: Option<u32>,
     folder: tempfile::TempDir,
     /// The gRPC and the HTTP address of each node.
     addresses: Vec<(String, String)>,
@@ -80,7 +82,7 @@ impl Deployment {
         let folder = tempfile::tempdir()?;
         let history = format!("sqlite:{}", folder.path().join("data/history.db").display());
         let (environment, processes) = (Vec::new(), BTreeMap::new());
-        Ok(Self { layout, history, environment, folder, addresses, processes })
+        Ok(Self { layout, history, environment, max_level: None, folder, addresses, processes })
     }
 
     /// A path in the deployment's directory. All stored data is below `data`.
@@ -144,6 +146,7 @@ impl Deployment {
         }
         let (grpc, http) = &self.addresses[id - 1];
         command.args(["--grpc", grpc, "--http", http]).args(options);
+        command.args(self.max_level.map(|level| format!("--max-level={level}")));
         self.spawn(&format!("node{id}"), command)
     }
 

@@ -11,13 +11,13 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_core::log::KEPT_DIRECTORY;
-use dtask_core::member::{LEVEL_2, LEVEL_3};
+use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4};
 use rustix::process::Signal;
 use serde_json::{Map, Value};
 
 use super::clock::Clock;
 use super::deployment::Deployment;
-use super::{A33E213, Layout, level_3, level_of};
+use super::{A33E213, Layout, V0_4_0_HELD, level_3, level_4, level_of};
 use crate::process::run;
 
 /// The recorded answers: a JSON object from the path of a `GET` request to its body.
@@ -44,6 +44,7 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
     let mut site = Deployment::new(layout)?;
     let postgres = layout.has_postgres().then(|| site.start_postgres()).transpose()?;
     let level = level_of(release);
+    site.max_level = (release == V0_4_0_HELD).then_some(level);
     let clock =
         (level >= LEVEL_3).then(|| Clock::install(&mut site, level_3::START)).transpose()?;
     site.start_all(dtask, &[])?;
@@ -52,6 +53,9 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
     }
     if let Some(clock) = &clock {
         level_3::write(&mut site, dtask, clock)?;
+        if level >= LEVEL_4 {
+            level_4::write(&mut site, dtask, clock)?;
+        }
     }
     site.start_worker("worker", dtask, "work")?;
     finished_work(&site, dtask)?;
@@ -118,7 +122,7 @@ pub fn generate(release: &str, dtask: &Path, layout: Layout, archive: &Path) -> 
     site.start_all(dtask, &[])?;
     site.converge()?;
     let mut answers = answers(&site)?;
-    let audit = format!("/v1/audit?page_size=100&to={}", level_3::END);
+    let audit = format!("/v1/audit?page_size=500&to={}", level_3::END);
     let paths: &[&str] = match level {
         ..LEVEL_2 => &[],
         LEVEL_2 => &["/v1/cluster/settings", "/v1/audit?page_size=100"],
@@ -300,11 +304,11 @@ fn has_snapshot(data: &Path) -> Result<bool> {
 /// Reads every task with its runs, executions, logs and journal.
 fn answers(site: &Deployment) -> Result<Value> {
     let (leader, mut answers) = (site.leader()?, Map::new());
-    let tasks = site.json(leader, "/v1/tasks?page_size=100")?;
+    let tasks = site.json(leader, "/v1/tasks?page_size=500")?;
     for task in tasks["tasks"].as_array().context("a list of tasks")? {
         let id = task["id"].as_str().context("an id")?;
         // Whether the uncommitted entry survives depends on which node wins the election.
-        if id == "uncommitted" || level_3::OVERDUE.contains(&id) {
+        if id == "uncommitted" || level_3::OVERDUE.contains(&id) || level_4::OVERDUE.contains(&id) {
             continue;
         }
         let runs = format!("/v1/tasks/{id}/runs?page_size=500");

@@ -4,12 +4,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_core::effect::DIVERGED;
-use dtask_core::member::LEVEL_3;
 use rustix::process::Signal;
 
 use super::deployment::Deployment;
 use super::verify::{files, unpack};
-use super::{Layout, level_of, load};
+use super::{A33E213, Layout, PREVIOUS, V0_4_0_HELD, fixture, level_of, load};
 use crate::LEVEL;
 
 /// The nodes of one step of an upgrade, and the feature level that they must then have.
@@ -22,35 +21,25 @@ struct Step<'a> {
 
 impl Step<'_> {
     fn start(&self, site: &mut Deployment, id: usize) -> Result<()> {
+        site.max_level = self.max_level;
         // Frequent snapshots, so that each release also loads and receives those of the other.
-        let mut options = vec!["--snapshot-log-bytes-min", "8192"];
-        let held = self.max_level.map(|level| level.to_string());
-        options.extend(held.iter().flat_map(|level| ["--max-level", level]));
-        site.start(id, self.dtask, &options)
+        site.start(id, self.dtask, &["--snapshot-log-bytes-min", "8192"])
     }
 }
 
-/// Upgrades a cluster of `release` at `level` node by node under load with the level held, rolls it
-/// back, upgrades it again and lets the level rise. `releases` has a directory with the binary and
-/// SDKs of each release.
-pub fn rolling_upgrade(
-    releases: &Path,
-    release: &str,
-    level: u32,
-    layout: Layout,
-    new: &Path,
-) -> Result<()> {
-    let old = &releases.join(release).join("dtask");
+/// Upgrades a cluster of [`PREVIOUS`] node by node under load with the level held, rolls it back,
+/// upgrades it again and lets the level rise. `previous` has that release's binary and SDKs.
+pub fn rolling_upgrade(previous: &Path, layout: Layout, new: &Path) -> Result<()> {
+    let (old, level) = (&previous.join("dtask"), level_of(PREVIOUS));
     let mut site = Deployment::new(layout)?;
     let _postgres = layout.has_postgres().then(|| site.start_postgres()).transpose()?;
-    let max_level = (level < level_of(release)).then_some(level);
-    let before = Step { name: "roll back", dtask: old, max_level, level };
+    let before = Step { name: "roll back", dtask: old, max_level: None, level };
     let held = Step { name: "upgrade and hold", dtask: new, max_level: Some(level), level };
     let risen = Step { name: "upgrade and rise", dtask: new, max_level: None, level: LEVEL };
     site.ids().try_for_each(|id| before.start(&mut site, id))?;
     site.until_level(level)?;
-    load::start(&mut site, &releases.join(release))?;
-    let mut flows = (level >= LEVEL_3).then(|| load::Flows::start(&site, old)).transpose()?;
+    load::start(&mut site, previous)?;
+    let mut flows = load::Flows::start(&site, old)?;
     for step in [held, before, risen] {
         println!("  {}", step.name);
         for id in site.ids() {
@@ -60,16 +49,12 @@ pub fn rolling_upgrade(
             );
             restart(&mut site, id, &step).with_context(|| format!("{}: node {id}", step.name))?;
             load::other_features(&site, old)?;
-            if let Some(flows) = &mut flows {
-                flows.advance(&site, old)?;
-            }
+            flows.advance(&site, old)?;
         }
         site.until_level(step.level)?;
         load::progress(&site)?;
     }
-    if let Some(flows) = &flows {
-        flows.finish_latest(&site, old)?;
-    }
+    flows.finish_latest(&site, old)?;
     println!("  {} tasks were accepted, and each ran once", load::finish(&mut site)?);
     for line in ["cluster status", "task list", "task get cli-1", "task executions cli-1"] {
         site.cli(old, line)?;
@@ -105,26 +90,31 @@ fn restart(site: &mut Deployment, id: usize, step: &Step<'_>) -> Result<()> {
     load::progress(site)
 }
 
-/// Checks that `new` refuses to convert a node of the cluster in `archive` while its peers run
-/// `old`, the binary of a33e213. After the proper upgrade, the worker and the CLI of `old` must
-/// still work, and `old` must refuse a converted directory.
-pub fn mixed_cluster_is_refused(archive: &Path, old: &Path, new: &Path) -> Result<()> {
-    let mut site = unpack(Layout::ClusterSqlite, archive)?;
+/// Checks that `new` refuses to run a node of the cluster in the archive of `release` while its peers
+/// run `old`, that release's binary. After all nodes have stopped, the upgrade must work, and `old`
+/// must refuse the upgraded directory.
+pub fn mixed_cluster_is_refused(release: &str, old: &Path, new: &Path) -> Result<()> {
+    let layout = Layout::ClusterSqlite;
+    let mut site = unpack(layout, &fixture::committed(release, layout))?;
+    site.max_level = (release == V0_4_0_HELD).then_some(level_of(release));
     site.start_all(old, &[])?;
     site.converge()?;
     site.kill(1)?;
     let before = files(&site.data(1))?;
+    site.max_level = None;
     site.start(1, new, &[])?;
     let (status, log) = (site.wait("node1")?, site.log("node1"));
     ensure!(status.code() == Some(4) && log.contains("Stop all nodes"), "{status}: {log}");
     ensure!(files(&site.data(1))? == before, "the directory was changed");
+    site.cli(old, "submit --id meanwhile --queue work -- true")?;
 
     site.kill(2)?;
     site.kill(3)?;
     site.start_all(new, &[])?;
-    site.start_worker("worker", old, "work")?;
-    let output = site.cli(old, "submit --queue work --wait -- echo upgraded")?;
-    ensure!(output.trim() == "upgraded", "{output}");
+    site.until_level(LEVEL)?;
+    site.start_worker("worker", new, "work")?;
+    // The two old nodes accepted this task after the refusal.
+    site.until_run("meanwhile", 1, "succeeded")?;
     // The attempt that was running before the upgrade is retried when its lease expires.
     site.until("the lost attempt is retried", || {
         let run = site.json(site.leader()?, "/v1/tasks/running/runs/1")?;
@@ -135,6 +125,7 @@ pub fn mixed_cluster_is_refused(archive: &Path, old: &Path, new: &Path) -> Resul
     site.kill(1)?;
     site.start(1, old, &[])?;
     let (status, log) = (site.wait("node1")?, site.log("node1"));
-    ensure!(!status.success() && log.contains("format version 2"), "{status}: {log}");
+    let reason = if release == A33E213 { "format version 2" } else { "level" };
+    ensure!(!status.success() && log.contains(reason), "{status}: {log}");
     Ok(())
 }

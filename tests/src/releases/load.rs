@@ -1,4 +1,4 @@
-//! Continuous load from the CLI, the workers and the SDKs of an earlier release.
+//! Continuous load from the CLI, the workers and the SDKs of the previous release.
 //!
 //! Each client appends the id of a task to `accepted` once the cluster has accepted it, and each
 //! handler appends the id to `executed`. The clients exit when the file `stop` exists.
@@ -81,7 +81,7 @@ dtask flow first race --event go --event stop
 echo item | dtask flow map items -- sh -c "$record"
 dtask flow step after -- sh -c "$record" after"#;
 
-/// Load at feature level 3. During each restart, a durable run with a hook and a unique and ordered
+/// During each restart, a durable run with a hook and a unique and ordered
 /// key is unfinished, and a calendar skips the fire times of a schedule.
 pub(super) struct Flows {
     latest: usize,

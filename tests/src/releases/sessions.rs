@@ -11,15 +11,14 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use dtask_core::member::LEVEL_3;
 use serde_json::{Value, json};
 
-use super::Layout;
 use super::clock::Clock;
 use super::deployment::Deployment;
 use super::fixture::{BACKUP, pack};
 use super::level_3::START;
 use super::verify::unpack;
+use super::{Layout, level_of};
 use crate::LEVEL;
 use crate::process::{run, run_for_bytes};
 
@@ -47,8 +46,8 @@ pub fn committed(release: &str) -> PathBuf {
     crate::root().join(format!("tests/releases/{release}/sessions.tar.gz"))
 }
 
-/// Writes `archive` with `dtask`, the binary of a release. It needs `openssl` and `curl`.
-pub fn generate(dtask: &Path, archive: &Path) -> Result<()> {
+/// Writes `archive` with `dtask`, the binary of `release`. It needs `openssl` and `curl`.
+pub fn generate(release: &str, dtask: &Path, archive: &Path) -> Result<()> {
     let mut site = Deployment::new(Layout::ClusterSqlite)?;
     fs::create_dir(site.path("data"))?;
     fs::write(site.path("data/sso.toml"), SSO)?;
@@ -58,7 +57,7 @@ pub fn generate(dtask: &Path, archive: &Path) -> Result<()> {
     site.start(3, dtask, SECURED)?;
     let _clock = Clock::install(&mut site, START)?;
     (1..=2).try_for_each(|id| site.start(id, dtask, SECURED))?;
-    until_ready(&site, dtask, LEVEL_3)?;
+    until_ready(&site, dtask, level_of(release))?;
     site.until("node 1 leads", || admin(&site, dtask, "cluster transfer 1"))?;
     fs::write(site.path("data/ca.pem"), admin(&site, dtask, "cluster ca")?)?;
     admin(&site, dtask, "token create office --role read --out data/replaced.access")?;
@@ -75,7 +74,7 @@ pub fn generate(dtask: &Path, archive: &Path) -> Result<()> {
     admin(&site, dtask, &format!("cluster backup {BACKUP}"))?;
     log_in(&site, dtask, 3, "late")?;
     admin(&site, dtask, "token revoke --subject ci:revoked")?;
-    until_ready(&site, dtask, LEVEL_3)?;
+    until_ready(&site, dtask, level_of(release))?;
     // Node 3 stops first, so that its clock never becomes the cluster's.
     site.ids().rev().try_for_each(|id| site.kill(id))?;
     pack(&site.path(""), archive)

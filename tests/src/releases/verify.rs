@@ -5,14 +5,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
-use dtask_core::member::{LEVEL_2, LEVEL_3};
+use anyhow::{Context as _, Result, bail, ensure};
+use dtask_core::member::{LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_FLOOR};
 use serde_json::{Map, Value};
 
 use super::clock::seconds_until;
 use super::deployment::Deployment;
 use super::fixture::{ANSWERS, BACKUP, DUMP, LATER, TRACE_ID};
-use super::{A33E213, Layout, level_3, level_of};
+use super::{A33E213, Layout, level_3, level_4, level_of};
 use crate::LEVEL;
 use crate::postgres::Postgres;
 use crate::process::run;
@@ -47,6 +47,9 @@ pub fn upgrade(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> R
     if level_of(release) >= LEVEL_3 {
         level_3::finish(&mut site, dtask)?;
         level_3::finish_unstored(&site, dtask)?;
+    }
+    if level_of(release) >= LEVEL_4 {
+        level_4::finish(&mut site, dtask)?;
     }
     if level_of(release) >= LEVEL_2 {
         features_of_dc315614(&site, dtask)?;
@@ -122,8 +125,9 @@ pub fn backup(layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
     start_restored(&old.path(BACKUP), dtask)
 }
 
-/// Restores the backup in an archive of level 3 with its history database, and completes its work.
-pub fn restored_work(layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
+/// Restores the backup in an archive of level 3 or higher with its history database, and completes
+/// its work.
+pub fn restored_work(release: &str, layout: Layout, archive: &Path, dtask: &Path) -> Result<()> {
     let mut site = unpack(Layout::RESTORED, archive)?;
     let _postgres = layout.has_postgres().then(|| load_dump(&mut site)).transpose()?;
     site.restore(dtask, BACKUP)?;
@@ -131,7 +135,61 @@ pub fn restored_work(layout: Layout, archive: &Path, dtask: &Path) -> Result<()>
     site.until_level(LEVEL)?;
     site.converge()?;
     site.cli(dtask, "cluster resume")?;
-    level_3::finish(&mut site, dtask)
+    level_3::finish(&mut site, dtask)?;
+    if level_of(release) >= LEVEL_4 {
+        level_4::finish(&mut site, dtask)?;
+    }
+    Ok(())
+}
+
+/// Restores a backup below level 3 with a history database that got a durable task and a schedule
+/// with a calendar after the upgrade. The restore must keep both as they are.
+pub fn restored_with_newer_tasks(archive: &Path, dtask: &Path) -> Result<()> {
+    let mut upgraded = unpack(Layout::ClusterSqlite, archive)?;
+    upgraded.start_all(dtask, &[])?;
+    upgraded.until_level(LEVEL)?;
+    level_3::calendars::apply(&upgraded, dtask, "bank", "dates: []")?;
+    upgraded.cli(dtask, "submit --id flow --durable --queue unserved -- true")?;
+    upgraded.cli(dtask, "submit --id payroll --cron 0+0+9+3+4+*+2099 --calendar bank -- true")?;
+    upgraded.converge()?;
+    upgraded.ids().try_for_each(|id| upgraded.kill(id))?;
+
+    let mut site = unpack(Layout::RESTORED, archive)?;
+    site.history.clone_from(&upgraded.history);
+    site.restore(dtask, BACKUP)?;
+    site.start_all(dtask, &[])?;
+    site.converge()?;
+    let (flow, payroll) = (site.get("/v1/tasks/flow")?, site.get("/v1/tasks/payroll")?);
+    ensure!(flow["durable"] == true && flow["status"] != "cancelled", "{flow}");
+    ensure!(payroll["calendars"][0] == "bank" && payroll["status"] != "cancelled", "{payroll}");
+    Ok(())
+}
+
+/// Starts the cluster in `archive` without its last leader, which has an uncommitted entry. The
+/// other two nodes must serve all data. The absent node must then drop its entry and catch up.
+pub fn absent_node(archive: &Path, dtask: &Path) -> Result<()> {
+    let mut site = unpack(Layout::ClusterSqlite, archive)?;
+    let mut has_entry = Vec::new();
+    for id in site.ids() {
+        let is_in = |bytes: &Vec<u8>| bytes.windows(11).any(|text| text == b"uncommitted");
+        has_entry.extend(files(&site.data(id))?.values().any(is_in).then_some(id));
+    }
+    let [absent] = has_entry[..] else { bail!("the nodes {has_entry:?} have the entry") };
+    site.ids().filter(|id| *id != absent).try_for_each(|id| site.start(id, dtask, &[]))?;
+    site.converge()?;
+    compare_answers(&site)?;
+    site.cli(dtask, "submit --id meanwhile -- true")?;
+    // Only the levels above the floor need every member.
+    site.until_level(LEVEL_FLOOR)?;
+
+    site.start(absent, dtask, &[])?;
+    site.until_level(LEVEL)?;
+    site.converge()?;
+    for (task, expected) in [("last", 200), ("meanwhile", 200), ("uncommitted", 404)] {
+        let (body, status) = site.request(absent, &format!("/v1/tasks/{task}?consistency=stale"))?;
+        ensure!(status == expected, "node {absent} answers {status} for {task}: {body}");
+    }
+    Ok(())
 }
 
 /// Checks that a node does not convert a damaged snapshot, and leaves its directory unchanged.

@@ -40,7 +40,7 @@ pub(super) fn write(site: &mut Deployment, dtask: &Path, clock: &Clock) -> Resul
 }
 
 pub(super) fn finish(site: &Deployment, dtask: &Path) -> Result<()> {
-    until_ended(site, "invoice", &["2026-04-04"])?;
+    until_ended(site, "invoice", &["2026-04-04"], "09:00")?;
     until_next_run(site, "bonus", "2099-04-02")?;
     until_next_run(site, "closing", "2099-04-04")?;
 
@@ -49,10 +49,15 @@ pub(super) fn finish(site: &Deployment, dtask: &Path) -> Result<()> {
     until_next_run(site, "bonus", "2099-04-03")?;
     until_next_run(site, "closing", "2099-04-03")?;
     site.cli(dtask, "task resume payroll --missed run")?;
-    until_ended(site, "payroll", &["2026-04-02", "2026-04-10"])
+    until_ended(site, "payroll", &["2026-04-02", "2026-04-10"], "09:00")
 }
 
-fn apply(site: &Deployment, dtask: &Path, name: &str, closed: &str) -> Result<()> {
+pub(in crate::releases) fn apply(
+    site: &Deployment,
+    dtask: &Path,
+    name: &str,
+    closed: &str,
+) -> Result<()> {
     // A schedule catches up only at an open time, and the test can run on any weekday.
     let calendar = format!("calendar: {name}\nweekdays: [mon-sun]\n{closed}\n");
     fs::write(site.path("calendar.yaml"), calendar)?;
@@ -67,8 +72,13 @@ fn until_next_run(site: &Deployment, id: &str, day: &str) -> Result<()> {
     })
 }
 
-/// Waits until a schedule has no fire time left, and has run on exactly these days.
-fn until_ended(site: &Deployment, id: &str, days: &[&str]) -> Result<()> {
+/// Waits until a schedule has no fire time left, and has run on exactly these days, at `time`.
+pub(in crate::releases) fn until_ended(
+    site: &Deployment,
+    id: &str,
+    days: &[&str],
+    time: &str,
+) -> Result<()> {
     site.until(&format!("{id} has run on {days:?}"), || {
         let task = site.get(&format!("/v1/tasks/{id}"))?;
         ensure!(task["next_run_at"].is_null(), "{task}");
@@ -77,7 +87,7 @@ fn until_ended(site: &Deployment, id: &str, days: &[&str]) -> Result<()> {
         for (run, day) in runs.iter().zip(days) {
             let is_too_old = run["status"] == "skipped" && may_have_expired()?;
             ensure!(run["status"] == "succeeded" || is_too_old, "{run}");
-            ensure!(run["scheduled_for"] == format!("{day}T09:00:00Z"), "{run}");
+            ensure!(run["scheduled_for"] == format!("{day}T{time}:00Z"), "{run}");
         }
         Ok(())
     })

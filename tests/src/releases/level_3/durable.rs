@@ -87,13 +87,17 @@ pub(super) fn finish(site: &Deployment, dtask: &Path) -> Result<()> {
 }
 
 /// The id of a run's first child.
-fn child(site: &Deployment, id: &str) -> Result<String> {
+pub(in crate::releases) fn child(site: &Deployment, id: &str) -> Result<String> {
     let changes = site.list(&format!("/v1/tasks/{id}/journal"), "changes")?;
     let mut children = changes.iter().filter_map(|change| change["child_id"].as_str());
     Ok(children.find(|id| !id.is_empty()).context("the run has no child")?.to_owned())
 }
 
-fn until_journal_has(site: &Deployment, id: &str, expected: &str) -> Result<()> {
+pub(in crate::releases) fn until_journal_has(
+    site: &Deployment,
+    id: &str,
+    expected: &str,
+) -> Result<()> {
     site.until(&format!("the journal of {id} has {expected}"), || {
         let changes = site.list(&format!("/v1/tasks/{id}/journal?page_size=500"), "changes")?;
         let found: BTreeSet<String> = changes

@@ -6,8 +6,8 @@
 //! is due when a test opens it. Handlers append their effects to files in the archive, which shows
 //! whether any is repeated.
 
-mod calendars;
-mod durable;
+pub(super) mod calendars;
+pub(super) mod durable;
 mod hooks;
 mod keys;
 
@@ -28,7 +28,7 @@ pub(super) const END: &str = "2026-04-02T12:00:00Z";
 pub(super) const OVERDUE: [&str; 3] = ["sleeping", "invoice", "order-1"];
 
 /// The longest duration that a task accepts.
-const LONGEST: &str = "3650d";
+pub(super) const LONGEST: &str = "3650d";
 const WORKER: &str = "flow-worker";
 
 /// Leaves unfinished work of each feature. The release has no worker for the queue `held`.
@@ -76,7 +76,7 @@ fn may_have_expired() -> Result<bool> {
 }
 
 /// Waits until the code of a task's wait reason is `code`.
-fn until_waiting(site: &Deployment, id: &str, code: &str) -> Result<()> {
+pub(super) fn until_waiting(site: &Deployment, id: &str, code: &str) -> Result<()> {
     site.until(&format!("the wait reason of {id} is {code}"), || {
         let task = site.get(&format!("/v1/tasks/{id}"))?;
         ensure!(task["wait"]["code"] == code, "{task}");
@@ -85,12 +85,12 @@ fn until_waiting(site: &Deployment, id: &str, code: &str) -> Result<()> {
 }
 
 /// The lines that handlers have appended to a file, under the release and since.
-fn effects(site: &Deployment, name: &str) -> Vec<String> {
+pub(super) fn effects(site: &Deployment, name: &str) -> Vec<String> {
     let text = fs::read_to_string(site.path(&format!("data/effects/{name}")));
     text.unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-fn expect_effects(site: &Deployment, name: &str, expected: &[&str]) -> Result<()> {
+pub(super) fn expect_effects(site: &Deployment, name: &str, expected: &[&str]) -> Result<()> {
     let found = effects(site, name);
     ensure!(found == expected, "the effects of {name} are {found:?} instead of {expected:?}");
     Ok(())
