@@ -1,13 +1,13 @@
-//! Compares the public API of this build with the baseline of each release in `tests/baselines`.
-//! Additions pass. A removal or a change fails. `cargo xtask baseline` records a new release.
+//! Compares the public API of this build with the previous release's baseline in `tests/baselines`.
+//! Additions pass. A removal or a change fails, unless it is listed as an intended break.
 
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use dtask_tests::process::binary;
+use dtask_tests::releases::PREVIOUS;
 use dtask_tests::surface::{Binaries, SEPARATOR, Surface};
-use dtask_tests::{files, text};
+use dtask_tests::{root, text};
 
 fn parse(baseline: &str) -> Surface {
     let mut surface = Surface::default();
@@ -18,21 +18,22 @@ fn parse(baseline: &str) -> Surface {
     surface
 }
 
-/// Returns a baseline's name and its contents, without the exceptions in the file beside it.
-fn load(path: &Path) -> (String, Surface) {
-    let (name, baseline) = text(path);
-    let mut released = parse(&baseline);
-    let exceptions = path.with_extension("exceptions");
-    if exceptions.exists() {
-        for (item, excused) in parse(&text(&exceptions).1).items {
-            let properties = released.items.remove(&item);
-            let properties = properties.unwrap_or_else(|| panic!("{name} has no item `{item}`"));
-            if !excused.is_empty() {
-                released.add(item, properties.difference(&excused).cloned());
-            }
-        }
+/// Parses a list of intended breaks: paragraphs that consist of `changelog: TEXT` and of the items
+/// that this changelog entry removes or changes.
+fn parse_breaks(list: &str, changelog: &str) -> Result<Surface> {
+    let unwrapped = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let (changelog, mut items) = (unwrapped(changelog), Vec::new());
+    for paragraph in list.split("\n\n") {
+        let mut lines = paragraph.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
+        let Some(first) = lines.next() else { continue };
+        let cited = first.strip_prefix("changelog:").map(unwrapped).filter(|it| !it.is_empty());
+        let cited = cited.with_context(|| format!("`{first}` needs a line `changelog: TEXT`"))?;
+        ensure!(changelog.contains(&cited), "CHANGELOG.md does not contain `{cited}`");
+        let before = items.len();
+        items.extend(lines);
+        ensure!(items.len() > before, "`{first}` lists no item");
     }
-    (name, released)
+    Ok(parse(&items.join("\n")))
 }
 
 /// One message for each item of `released` that `current` lacks or has changed.
@@ -52,40 +53,105 @@ fn breaking_changes(released: &Surface, current: &Surface) -> Vec<String> {
     changes
 }
 
-/// The baselines by name, with either the columns of PostgreSQL or all other items.
-struct Baselines(Vec<(String, Surface)>);
+/// A release's API, and the intended breaks of it.
+struct Baseline {
+    released: Surface,
+    /// An item without properties is removed. Any other item has lost the listed properties.
+    breaks: Surface,
+}
 
-impl Baselines {
+impl Baseline {
+    /// Loads either the columns of PostgreSQL or all other items.
     fn load(of_postgres: bool) -> Result<Self> {
-        let mut all: Vec<_> = files("tests/baselines", "txt").iter().map(|it| load(it)).collect();
-        for (_, released) in &mut all {
-            released.items.retain(|item, _| item.starts_with("sql postgres ") == of_postgres);
+        let read = |path: &str| text(&root().join(path)).1;
+        let mut released = parse(&read(&format!("tests/baselines/{PREVIOUS}.txt")));
+        let list = format!("tests/baselines/{PREVIOUS}.breaks");
+        let mut breaks = parse_breaks(&read(&list), &read("CHANGELOG.md")).context(list)?;
+        for surface in [&mut released, &mut breaks] {
+            surface.items.retain(|item, _| item.starts_with("sql postgres ") == of_postgres);
         }
-        ensure!(all.iter().any(|it| !it.1.items.is_empty()), "tests/baselines has no baseline");
-        Ok(Self(all))
+        ensure!(!released.items.is_empty(), "the baseline of {PREVIOUS} is empty");
+        Ok(Self { released, breaks })
+    }
+
+    /// One message for each break that is not listed, and for each listed one that is not a break.
+    fn problems(&self, current: &Surface) -> Vec<String> {
+        let mut kept = Surface { items: self.released.items.clone() };
+        let mut stale = Vec::new();
+        for (item, lost) in &self.breaks.items {
+            let is_break = match (kept.items.remove(item), current.items.get(item)) {
+                (Some(_), None) => lost.is_empty(),
+                (Some(before), Some(now)) => {
+                    kept.add(item.clone(), before.difference(lost).cloned());
+                    !lost.is_empty() && lost.is_subset(&before) && lost.is_disjoint(now)
+                }
+                (None, _) => false,
+            };
+            if !is_break {
+                stale.push(format!("the listed break of `{item}` is stale"));
+            }
+        }
+        [breaking_changes(&kept, current), stale].concat()
     }
 
     fn check(&self, current: &Surface) -> Result<()> {
-        let of_each = self.0.iter().flat_map(|(name, released)| {
-            breaking_changes(released, current).into_iter().map(move |it| format!("{name}: {it}"))
-        });
-        let changes: Vec<_> = of_each.collect();
+        let problems = self.problems(current);
         ensure!(
-            changes.is_empty(),
-            "this build breaks the API of a release; restore these items:\n{}",
-            changes.join("\n")
+            problems.is_empty(),
+            "this build differs from the API of {PREVIOUS}; restore these items, or correct \
+             tests/baselines/{PREVIOUS}.breaks:\n{}",
+            problems.join("\n")
         );
         Ok(())
     }
 }
 
 #[test]
-fn the_public_api_of_every_release_is_still_offered() -> Result<()> {
-    let baselines = Baselines::load(false)?;
+fn the_public_api_of_the_previous_release_is_still_offered() -> Result<()> {
+    let baseline = Baseline::load(false)?;
     let [dtask, scheduler, worker] = ["dtask", "dtask-scheduler", "dtask-worker"].map(binary);
     let binaries = Binaries { dtask: &dtask, scheduler: &[&scheduler], worker: &[&worker] };
-    let is_complete = |current: &Surface| baselines.check(current).is_ok();
-    baselines.check(&Surface::read(&binaries, Duration::from_secs(30), is_complete)?)
+    let is_complete = |current: &Surface| baseline.check(current).is_ok();
+    baseline.check(&Surface::read(&binaries, Duration::from_secs(30), is_complete)?)
+}
+
+#[test]
+fn intended_break_must_cite_the_changelog() -> Result<()> {
+    let changelog = "- `--old` is\n  removed.";
+    let breaks = parse_breaks("# Note.\n\nchangelog: `--old` is removed\ncli --old\n", changelog)?;
+    assert_eq!(breaks.to_string(), "cli --old\n");
+    for (list, expected) in [
+        ("cli --old", "`cli --old` needs a line `changelog: TEXT`"),
+        ("changelog: \ncli --old", "`changelog: ` needs a line `changelog: TEXT`"),
+        ("changelog: is gone\ncli --old", "CHANGELOG.md does not contain `is gone`"),
+        ("changelog: is removed", "`changelog: is removed` lists no item"),
+    ] {
+        assert_eq!(parse_breaks(list, changelog).expect_err(list).to_string(), expected);
+    }
+    Ok(())
+}
+
+#[test]
+fn intended_break_excuses_only_itself_and_can_be_stale() {
+    let problems = |breaks, current| {
+        let released = parse("cli --output | accepts json | accepts yaml");
+        Baseline { released, breaks: parse(breaks) }.problems(&parse(current))
+    };
+    let without_yaml = "cli --output | accepts json";
+    assert_eq!(problems("cli --output", ""), [""; 0]);
+    assert_eq!(problems("cli --output | accepts yaml", without_yaml), [""; 0]);
+    assert_eq!(
+        problems("cli --output | accepts yaml", "cli --output"),
+        [r#"`cli --output` was changed: lost ["accepts json"], gained []"#]
+    );
+    for (breaks, current) in [
+        ("cli --output", "cli --output | accepts json | accepts yaml"),
+        ("cli --output | accepts json | accepts yaml", without_yaml),
+        ("cli --output | accepts yaml | accepts xml", without_yaml),
+        ("cli --output | accepts yaml", ""),
+    ] {
+        assert_eq!(problems(breaks, current), ["the listed break of `cli --output` is stale"]);
+    }
 }
 
 #[test]
@@ -114,9 +180,9 @@ mod services {
     use super::*;
 
     #[test]
-    fn postgres_columns_of_every_release_are_still_offered() -> Result<()> {
+    fn postgres_columns_of_the_previous_release_are_still_offered() -> Result<()> {
         let mut current = Surface::default();
         current.read_postgres(&binary("dtask"))?;
-        Baselines::load(true)?.check(&current)
+        Baseline::load(true)?.check(&current)
     }
 }
