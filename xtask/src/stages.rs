@@ -119,7 +119,7 @@ const FULL: &[Stage] = &[
     Stage {
         name: "programs",
         summary: "the documented examples of the previous release, on this checkout (long form)",
-        steps: &[First(|| packages::python().and_then(|()| build())), Foreground(programs)],
+        steps: &[First(|| packages::interpreters().and_then(|()| build())), Foreground(programs)],
     },
 ];
 

@@ -1,4 +1,4 @@
-"""Runs the commands of the suites, each with its own network and process table."""
+"""Runs the commands of the examples, each with its own network and process table."""
 
 import os
 import shlex
@@ -12,10 +12,10 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 OUT = ROOT / "target/programs"
 SERVER = Path(os.environ.get("DTASK_BIN") or ROOT / "target/debug/dtask").resolve()
-# Ends a command that hangs. The slowest test file needs a fraction of this.
+# Ends a command that hangs. The slowest part needs a fraction of this.
 TIME_LIMIT = 600
 
-# The old programs use the default ports, and a failed one can leave processes behind. The shell stays as PID 1,
+# The examples use the default ports, and a failed one can leave processes behind. The shell stays as PID 1,
 # because the SDKs' workers behave differently in that role.
 ISOLATION = [
     "unshare",
@@ -34,13 +34,7 @@ def set_up(*words: str | Path) -> bytes:
     return ended.stdout
 
 
-def isolated(
-    words: Sequence[str | Path],
-    folder: Path,
-    log: Path,
-    variables: Mapping[str, str] | None = None,
-    seconds: int = TIME_LIMIT,
-) -> bool:
+def isolated(words: Sequence[str | Path], folder: Path, log: Path, variables: Mapping[str, str] | None = None) -> bool:
     """Runs a command in `folder`, appends its output to `log`, and returns whether it succeeded."""
     with tempfile.TemporaryDirectory() as temporary, log.open("a") as output:
         programs = Path(temporary, "bin")
@@ -62,18 +56,18 @@ def isolated(
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                timeout=seconds,
+                timeout=TIME_LIMIT,
             )
         except subprocess.TimeoutExpired:
-            print(f"\nthe command did not finish within {seconds} seconds", file=output)
+            print(f"\nthe command did not finish within {TIME_LIMIT} seconds", file=output)
             return False
         return ended.returncode == 0
 
 
-def with_server(script: str, options: str = "") -> list[str]:
+def with_server(script: str) -> list[str]:
     """The command that runs a shell script, up to its first failure, while `dtask dev` serves the default ports."""
-    start = f"""
-        dtask dev --dir "$TMPDIR/data" {options} > "$TMPDIR/banner" &
+    start = """
+        dtask dev --dir "$TMPDIR/data" > "$TMPDIR/banner" &
         until grep -qs gRPC "$TMPDIR/banner"; do kill -0 $!; sleep 0.1; done
         set -x
     """
