@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Cluster;
 use dtask_tests::process::dtask;
 use dtask_tests::releases::fixture::committed;
-use dtask_tests::releases::{E756E8D6, Layout, RELEASES};
+use dtask_tests::releases::{E756E8D6, Layout, PREVIOUS, RELEASES};
 use serde_json::{Value, json};
 
 /// Runs a command in `folder`, checks its exit code and returns its two output streams.
@@ -108,7 +108,9 @@ fn logs_of_earlier_releases_produce_the_digests_of_their_snapshots() -> Result<(
             }
             run(folder.path(), &format!("replay {} --out end.dtask", directories[0]), 0)?;
         }
-        ensure!(digests >= 3 && fires > 0, "{release}: {digests} digests, {fires} fire times");
+        // Fire times are recomputed only from level 4.
+        let is_expected = digests >= 3 && (fires > 0) == (release == PREVIOUS);
+        ensure!(is_expected, "{release}: {digests} digests, {fires} fire times");
     }
     Ok(())
 }

@@ -186,7 +186,8 @@ pub fn absent_node(archive: &Path, dtask: &Path) -> Result<()> {
     site.until_level(LEVEL)?;
     site.converge()?;
     for (task, expected) in [("last", 200), ("meanwhile", 200), ("uncommitted", 404)] {
-        let (body, status) = site.request(absent, &format!("/v1/tasks/{task}?consistency=stale"))?;
+        let (body, status) =
+            site.request(absent, &format!("/v1/tasks/{task}?consistency=stale"))?;
         ensure!(status == expected, "node {absent} answers {status} for {task}: {body}");
     }
     Ok(())
