@@ -81,7 +81,7 @@ async fn receive(
             && !hello.reads_key_run
         {
             tracing::warn!(
-                session = session.0,
+                worker = ?hello.name.chars().take(128).collect::<String>(),
                 "a worker's SDK is older than 0.4.0, so it gets no durable tasks; upgrade it"
             );
         }
