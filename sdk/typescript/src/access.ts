@@ -43,9 +43,8 @@ export function clusterOf({ servers, access }: Connect): Cluster {
     .map((it) => it.trim())
     .filter(Boolean);
   for (const server of trimmed) {
-    const [, ipv6, port] = /^(?:\[(.+)]|[^/[\]\s]+):(\d+)$/.exec(server) ?? [];
-    // In an IPv6 address without brackets, gRPC takes the port for a part of the address.
-    if (!port || Number(port) > 65_535 || isIPv6(server) || (ipv6 && !isIPv6(ipv6)))
+    const [, ipv6, port] = /^(?:\[(.+)]|[^:/[\]\s]+):(\d+)$/.exec(server) ?? [];
+    if (!port || Number(port) > 65_535 || (ipv6 && !isIPv6(ipv6)))
       throw new TypeError(`invalid server address ${server}; expected HOST:PORT, or [ADDRESS]:PORT for IPv6`);
   }
   if (trimmed.length === 0)

@@ -200,8 +200,12 @@ impl<'a> Reader<'a> {
             return Ok(text.into());
         }
         let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let has_radix = |(prefix, radix)| {
+            digits.strip_prefix(prefix).is_some_and(|it| u128::from_str_radix(it, radix).is_ok())
+        };
         let is_integer = digits.starts_with(|c| matches!(c, '1'..='9'))
-            && digits.bytes().all(|byte| byte.is_ascii_digit());
+            && digits.bytes().all(|byte| byte.is_ascii_digit())
+            || [("0x", 16), ("0o", 8), ("0b", 2)].into_iter().any(has_radix);
         // The library that writes YAML decides what a number is, so an export reads back the same.
         let number = text.parse::<serde_norway::Number>().ok();
         let value = match (kind, text, number) {

@@ -45,6 +45,7 @@ fn unusable_value_is_refused_with_its_line() {
     for (value, cause) in [
         ("18446744073709551616", "an integer has more than 64 bits"),
         (&"9".repeat(50), "an integer has more than 64 bits"),
+        ("0x10000000000000000", "an integer has more than 64 bits"),
         ("-.inf", "-.inf is not a valid JSON number"),
         ("!Ref name", "the YAML tag !Ref is not supported"),
         ("!!int 1.5", "the value does not match its tag !!int"),
