@@ -66,7 +66,7 @@ pub struct Principal {
     pub name: Box<str>,
     /// The SHA-256 hash of the access token, or `None` if the sender presented the cluster key.
     pub hash: Option<[u8; 32]>,
-    /// The bulk action that the request is a part of. It is dropped below feature level 3.
+    /// The bulk action that the request is a part of.
     pub bulk: Option<BulkAction>,
 }
 

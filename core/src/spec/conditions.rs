@@ -22,8 +22,8 @@ pub const KEEP_FOREVER: u64 = 0;
 pub const RETAIN_FOREVER: i64 = -1;
 /// The entry of the API's `notify` map that sets [`Conditions::no_default_notify`].
 pub const NO_DEFAULT_NOTIFY: (&str, &str) = ("default", "none");
-/// An entry of the API's `notify` map that has no effect. Clients add it to a spec with a field of
-/// level 3, because older nodes ignore unknown fields but refuse unknown events.
+/// An entry of the API's `notify` map that has no effect. The SDKs of 0.3.0 and 0.4.0 add it to
+/// some specs, and outbox rows store it, so every release must accept it.
 pub const LEVEL_3_MARK: (&str, &str) = ("needs_dtask_0.3.0", "");
 
 /// The bits of the byte that ends encoded conditions, unless none is set.

@@ -1,4 +1,4 @@
-//! Turns the bytes of a file into text. Every text file that a person may have saved is read here.
+//! Turns the bytes of a file into text.
 
 use std::io;
 use std::path::Path;

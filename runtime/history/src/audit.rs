@@ -79,7 +79,7 @@ const COPY: &str = "INSERT INTO dtask_audit (at, change, actor, act, target, det
 const OLDEST: &str = "FROM dtask_audit WHERE bulk_id IS NOT NULL ORDER BY at, change LIMIT 1";
 
 /// Copies the rows that follow the newest copy, if there is one. The copies therefore have no gaps,
-/// even if a restore has returned the cluster to level 3 for a while.
+/// even if a restore by 0.4.0 had returned the cluster to level 3 for a while.
 fn copy_later(limit: i64) -> String {
     const NEWEST: &str =
         "FROM dtask_audit WHERE bulk_id IS NOT NULL ORDER BY at DESC, change DESC LIMIT 1";

@@ -178,7 +178,7 @@ pub(super) struct Reader<'a, S> {
     /// The times and change numbers of the rows read so far, which date the gaps.
     marks: Vec<(Timestamp, u64)>,
     /// The time and change number of the oldest leader row read, by the number of restores before
-    /// it. Level 1 writes no such rows, and only a restore can return to that level.
+    /// it. Level 1 writes no such rows, and only a restore before 0.5.0 returned to it.
     recorded_since: BTreeMap<usize, (Timestamp, u64)>,
 }
 

@@ -97,7 +97,7 @@ impl WatchedLine {
     }
 }
 
-/// The part of `reason` that `other` confirms. Below level 3, only the code is compared.
+/// The part of `reason` that `other` confirms.
 fn common(reason: &LineReason, other: &LineReason) -> Option<LineReason> {
     fn same<T: Clone + Default + PartialEq>(a: &T, b: &T) -> T {
         if a == b { a.clone() } else { T::default() }

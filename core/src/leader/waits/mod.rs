@@ -77,7 +77,7 @@ impl Leader {
     /// Drafts the wait entries that are due. Call it after the dispatcher has planned.
     pub(super) fn plan_waits(&mut self, now: Now, at: Timestamp, state: &State) {
         if !self.records_waits() {
-            // A later raise of the level is not a takeover.
+            // A database that is added later does not make this a takeover.
             self.waits.planned_at = Some((now.mono, at));
             return;
         }

@@ -145,7 +145,7 @@ fn match_key(task: &v1::TaskSpec, precision: Precision) -> Option<String> {
         key += &format!("\n{}", task.cron_expr);
     }
     if matches!(precision, Precision::Everything) {
-        // DTask 0.1.0 did not set SHELL.
+        // Stored tasks that 0.1.0 imported have no SHELL, and must keep their ids.
         let env = payload.env.iter().filter(|(name, _)| *name != "SHELL");
         key.extend(env.map(|(name, value)| format!("\n{name}={value}")));
         key += &format!("\n{}", if task.timezone.is_empty() { "UTC" } else { &task.timezone });
