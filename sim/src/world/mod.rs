@@ -83,7 +83,6 @@ mod why;
 pub mod worker;
 
 use dtask_core::api::Reply;
-use dtask_core::consensus::{Envelope, EnvelopeBody};
 use dtask_core::rng::Rng;
 use dtask_core::time::Timestamp;
 
@@ -453,50 +452,4 @@ impl World {
     fn violate(&mut self, violation: Violation) {
         self.failure.get_or_insert(violation);
     }
-}
-
-fn envelope_name(envelope: &Envelope) -> &'static str {
-    match &envelope.body {
-        EnvelopeBody::Introduce { .. } => "receives introduction",
-        EnvelopeBody::Reject { .. } => "receives rejection",
-        EnvelopeBody::Founders { .. } => "receives founders",
-        EnvelopeBody::Removed { .. } => "receives farewell",
-        EnvelopeBody::Announce { .. } => "receives announcement",
-        EnvelopeBody::HistoryWanted { .. } => "receives history request",
-        EnvelopeBody::Raft(_) => "receives raft",
-        EnvelopeBody::Snapshot(_) => "receives snapshot",
-    }
-}
-
-/// The trace's numbers for a message: its recipient, a hash of its content, and its size.
-fn envelope_numbers(envelope: &Envelope) -> [u64; 3] {
-    let mut hash = envelope.from.0.0;
-    let size = match &envelope.body {
-        EnvelopeBody::Introduce { voters, .. } => voters.len() as u64,
-        EnvelopeBody::Reject { reason } => reason.len() as u64,
-        EnvelopeBody::Founders { founders } => founders.len() as u64,
-        EnvelopeBody::Removed { changes } => *changes,
-        EnvelopeBody::HistoryWanted { change } => *change,
-        EnvelopeBody::Announce(member) => (member.grpc.len() + member.http.len()) as u64,
-        EnvelopeBody::Raft(messages) => {
-            for message in messages {
-                for word in [
-                    u64::from(message.kind),
-                    message.term,
-                    message.index,
-                    message.log_term,
-                    message.commit,
-                    u64::from(message.reject),
-                    message.entries.last().map_or(0, |entry| entry.index),
-                ] {
-                    hash = dtask_core::rng::mix(hash ^ word);
-                }
-            }
-            messages.first().map_or(0, |message| {
-                u64::from(message.kind) * 1_000_000 + message.term * 1_000 + messages.len() as u64
-            })
-        }
-        EnvelopeBody::Snapshot(piece) => piece.offset,
-    };
-    [envelope.to.0, hash & 0xffff, size]
 }

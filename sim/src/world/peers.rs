@@ -36,7 +36,7 @@ impl World {
             let head = Envelope { body, vitals: None, ..(*envelope).clone() };
             self.nodes[who].header = Some(head);
         }
-        let numbers = super::envelope_numbers(&envelope);
+        let numbers = envelope_numbers(&envelope);
         self.note(who as u32 + 1, "sends", numbers);
         let place = (to.0 as usize).wrapping_sub(1);
         if place >= self.nodes.len() || !self.has_link(who, to) || self.loses_transfer(&envelope) {
@@ -112,8 +112,54 @@ impl World {
             return self.violate(violation);
         }
         self.corrupt_message(who, &mut envelope);
-        let numbers = super::envelope_numbers(&envelope);
-        self.note(who as u32 + 1, super::envelope_name(&envelope), numbers);
+        let numbers = envelope_numbers(&envelope);
+        self.note(who as u32 + 1, envelope_name(&envelope), numbers);
         self.node_feed(who, Input::Peer(envelope));
     }
+}
+
+pub(super) fn envelope_name(envelope: &Envelope) -> &'static str {
+    match &envelope.body {
+        EnvelopeBody::Introduce { .. } => "receives introduction",
+        EnvelopeBody::Reject { .. } => "receives rejection",
+        EnvelopeBody::Founders { .. } => "receives founders",
+        EnvelopeBody::Removed { .. } => "receives farewell",
+        EnvelopeBody::Announce { .. } => "receives announcement",
+        EnvelopeBody::HistoryWanted { .. } => "receives history request",
+        EnvelopeBody::Raft(_) => "receives raft",
+        EnvelopeBody::Snapshot(_) => "receives snapshot",
+    }
+}
+
+/// The trace's numbers for a message: its recipient, a hash of its content, and its size.
+pub(super) fn envelope_numbers(envelope: &Envelope) -> [u64; 3] {
+    let mut hash = envelope.from.0.0;
+    let size = match &envelope.body {
+        EnvelopeBody::Introduce { voters, .. } => voters.len() as u64,
+        EnvelopeBody::Reject { reason } => reason.len() as u64,
+        EnvelopeBody::Founders { founders } => founders.len() as u64,
+        EnvelopeBody::Removed { changes } => *changes,
+        EnvelopeBody::HistoryWanted { change } => *change,
+        EnvelopeBody::Announce(member) => (member.grpc.len() + member.http.len()) as u64,
+        EnvelopeBody::Raft(messages) => {
+            for message in messages {
+                for word in [
+                    u64::from(message.kind),
+                    message.term,
+                    message.index,
+                    message.log_term,
+                    message.commit,
+                    u64::from(message.reject),
+                    message.entries.last().map_or(0, |entry| entry.index),
+                ] {
+                    hash = dtask_core::rng::mix(hash ^ word);
+                }
+            }
+            messages.first().map_or(0, |message| {
+                u64::from(message.kind) * 1_000_000 + message.term * 1_000 + messages.len() as u64
+            })
+        }
+        EnvelopeBody::Snapshot(piece) => piece.offset,
+    };
+    [envelope.to.0, hash & 0xffff, size]
 }
