@@ -12,9 +12,8 @@ use super::requests::admission::{PendingMutation, PendingTask};
 use super::requests::intake;
 use super::{Leader, firing};
 use crate::api::Rejection;
-use crate::consensus::Membership;
 use crate::effect::{Effect, LogEvent, Topic};
-use crate::id::InstanceId;
+use crate::id::{InstanceId, NodeId};
 use crate::machine::Outbox;
 use crate::seeded_bugs::Bug;
 use crate::spec::calendars::Position;
@@ -82,12 +81,12 @@ impl Leader {
 
     /// Plans a turn below the floor: only announcements and the next raise (P15.4). The entries do
     /// not advance time, so the old rules decide nothing that fell due while the cluster was stopped.
-    pub fn plan_floor(&mut self, members: &Membership, state: &State) {
+    pub fn plan_floor(&mut self, voters: &[NodeId], state: &State) {
         if !self.has_applied || self.pipeline.has_queued() {
             return;
         }
         self.drafts.set_level(state.level());
-        self.roster.plan_floor(members, state, &mut self.drafts);
+        self.roster.plan_floor(voters, state, &mut self.drafts);
         self.roster.plan_addresses(state.at(), state, &mut self.drafts);
         self.pipeline.enqueue(self.drafts.finish(), 0);
     }

@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use super::draft::Drafts;
 use super::origin::Origin;
-use crate::consensus::{Membership, quorum};
 use crate::id::NodeId;
 use crate::limits;
 use crate::member::{self, LEVEL_FLOOR, NodeInfo};
@@ -50,20 +49,17 @@ impl Roster {
     ///
     /// If all members had to, one dead node would keep the cluster from serving, and from removing
     /// that node. If fewer sufficed, one node that was upgraded by mistake would halt the others.
-    pub(super) fn plan_floor(&mut self, members: &Membership, state: &State, drafts: &mut Drafts) {
+    pub(super) fn plan_floor(&mut self, voters: &[NodeId], state: &State, drafts: &mut Drafts) {
         let to = state.level() + 1;
         let is_ready = |id: &NodeId| {
             state
                 .member(*id)
                 .is_some_and(|it| it.levels.max >= LEVEL_FLOOR && it.levels.supports(to))
         };
-        let ready: Vec<NodeId> = members.voters().filter(is_ready).collect();
-        let needed = if Bug::FloorRaisedWithoutMajority.is_on() {
-            1
-        } else {
-            quorum(members.voters().count())
-        };
-        if !self.raising && ready.len() >= needed {
+        let ready: Vec<NodeId> = voters.iter().copied().filter(is_ready).collect();
+        let has_majority = 2 * ready.len() > voters.len()
+            || Bug::FloorRaisedWithoutMajority.is_on() && !ready.is_empty();
+        if !self.raising && has_majority {
             self.raise(state.at(), ready, state, drafts);
         }
     }

@@ -93,7 +93,7 @@ impl Node {
         leader.set_suspended(split);
         let mut unknown = Vec::new();
         if is_below_floor {
-            leader.plan_floor(self.consensus.members(), &self.state);
+            leader.plan_floor(&Vec::from_iter(self.consensus.members().voters()), &self.state);
         } else {
             leader.plan(stamped, &self.state, &mut unknown, out);
         }

@@ -65,7 +65,7 @@ fn raise_with(announced: &[u32]) -> Option<Vec<NodeId>> {
     state.apply(1, &data, &mut changes).expect("the level is supported");
     let applied = crate::leader::EntryId { term, index: 1 };
     leader.on_applied(rig.now, applied, state, &changes, &mut Outbox::new());
-    leader.plan_floor(&Membership::from_founders(&VOTERS), state);
+    leader.plan_floor(&VOTERS.map(|(id, _)| id), state);
     let data = leader.next_proposal()?;
     match EntryRef::parse(&data).expect("it is valid").commands().next() {
         Some(Ok(Command::RaiseLevel(raise))) => Some(raise.members),

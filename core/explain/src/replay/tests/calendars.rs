@@ -6,13 +6,11 @@ use alloc::string::{String, ToString as _};
 use alloc::vec;
 use alloc::vec::Vec;
 
-use dtask_core::id::NodeId;
 use dtask_core::leader::firing::ScheduleEvaluator;
 use dtask_core::log::LogMetadata;
-use dtask_core::member::{FeatureLevels, release};
 use dtask_core::spec::ExcludedDate;
 use dtask_core::spec::calendars::{Calendar, CalendarRule, ClosedDate, OnClosed};
-use dtask_core::state::{Command, Fire, RaiseLevel, SetCalendar, Start};
+use dtask_core::state::{Command, Fire, SetCalendar, Start};
 use dtask_core::time::Timestamp;
 
 use super::{EPOCH, Recorder, schedule};
