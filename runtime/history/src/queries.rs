@@ -348,7 +348,7 @@ pub(super) fn execution_page(query: &ExecutionQuery, strategy: FilterStrategy) -
 
 /// The id of the last execution of a page. There is no row unless the page is full.
 pub(super) fn page_end(query: &ExecutionQuery, strategy: FilterStrategy) -> Sql {
-    let mut sql = execution_page(query, strategy, false);
+    let mut sql = execution_page(query, strategy);
     let last = if query.newest_first { "min" } else { "max" };
     sql.text.insert_str(0, &format!("SELECT {last}(id) AS id FROM ("));
     sql.push(format_args!(") AS page HAVING count(*) = {}", query.limit));

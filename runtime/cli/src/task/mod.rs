@@ -29,10 +29,10 @@ use dtask_proto::v1::{self, Act};
 use dtask_server::service::fresh_id;
 
 use super::client::Client;
+use super::durable;
 use super::failure::{Failure, code};
 use super::show::out::{Printer, note};
 use super::show::tables;
-use super::{bulk, durable};
 pub(crate) use command::TaskCommand;
 use filter::FilterArgs;
 use logs::LogSelector;

@@ -58,10 +58,15 @@ pub(super) fn finish(site: &mut Deployment, dtask: &Path) -> Result<()> {
 
     let moved = site.get("/v1/tasks/payroll/runs/1")?;
     ensure!(moved["moved_from"] == "2026-04-03T09:00:00Z", "{moved}");
-    // Lifting the freeze returns the fire times that shared a run.
+    // A lane's last number is the day that owns the shared run. Level 3 did not store it.
+    let frozen = site.get("/v1/tasks/frozen")?;
+    let position = frozen["calendar_position"].as_str().context("frozen has no position")?;
+    let lanes: serde_json::Value = serde_json::from_str(position)?;
+    ensure!(lanes[0][3].is_number(), "{position}");
+    // An edit moves no run into the past, so lifting the freeze this late repeats nothing.
     calendars::apply(site, dtask, "easter", "dates: []")?;
     site.cli(dtask, "task resume frozen --missed run")?;
-    let days = ["2026-04-02", "2026-04-03", "2026-04-04", "2026-04-10"];
+    let days = ["2026-04-02", "2026-04-10"];
     calendars::until_ended(site, "frozen", &days, "11:00")
 }
 

@@ -173,7 +173,7 @@ fn long_and_non_ascii_names_are_kept() {
     let imported = run(&names.map(|name| job(name, "@daily", json!({}))));
     assert_eq!((imported.ids().len(), imported.ids()[0]), (4, &*long));
     assert_eq!(imported.tasks[2]["name"], names[2]);
-    imported.assert_reports(&[&longer, "delete the old task"]);
+    imported.assert_reports(&[&longer, "is not carried over"]);
 }
 
 #[test]
