@@ -39,9 +39,11 @@ class Ending:
     awaits: tuple[str, ...] = ()
     diverged: bool = False
     yields: bool = False
+    is_refusal: bool = False
+    """The worker runs no handler, and may say so."""
 
     def verify(self, report: Any) -> None:
-        must(not report.not_started, "the attempt was not started, although a slot should be free")
+        must(self.is_refusal or not report.not_started, "the attempt was not started, although a slot should be free")
         must_end(report, self.outcome)
         error = f"the error is {report.error!r}"
         must(tuple(report.awaits) == self.awaits, f"awaits is {list(report.awaits)}; expected {list(self.awaits)}")

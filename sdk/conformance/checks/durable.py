@@ -362,7 +362,7 @@ async def durable_misuse_and_refused_writes_fail_the_attempt(it: Case) -> None:
 async def durable_assignment_below_level_4_fails_retryably(it: Case) -> None:
     """Without `stores_error_class`, a durable assignment runs nothing, writes nothing and fails retryably."""
     _, session = await it.begin("flow")
-    attempt = Attempt(it, session, Replay("a cluster below level 4", [step("a")], Ending("failed")))
+    attempt = Attempt(it, session, Replay("a cluster below level 4", [step("a")], Ending("failed", is_refusal=True)))
     attempt.assignment.stores_error_class = False
     await attempt.open()
     await attempt.serve()
