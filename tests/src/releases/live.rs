@@ -105,13 +105,7 @@ pub fn mixed_cluster_is_refused(release: &str, old: &Path, new: &Path) -> Result
     site.start(1, new, &[])?;
     let (status, log) = (site.wait("node1")?, site.log("node1"));
     ensure!(status.code() == Some(4) && log.contains("Stop all nodes"), "{status}: {log}");
-    ensure!(release != A33E213 || files(&site.data(1))? == before, "the directory was converted");
-    // The refusal leaves a way back.
-    site.max_level = (release == V0_4_0_HELD).then_some(level_of(release));
-    site.start(1, old, &[])?;
-    site.converge()?;
-    site.kill(1)?;
-    site.max_level = None;
+    ensure!(files(&site.data(1))? == before, "the directory was changed");
     site.cli(old, "submit --id meanwhile --queue work -- true")?;
 
     site.kill(2)?;

@@ -299,8 +299,8 @@ fn parse_max_level(text: &str) -> Result<u32, String> {
     text.parse().ok().filter(|level| *level >= LEVEL_FLOOR).ok_or_else(|| {
         format!(
             "must be a number of at least {LEVEL_FLOOR}, because this release does not run a \
-             cluster at a lower feature level; to upgrade such a cluster, stop all nodes and \
-             start them without --max-level"
+             cluster at a lower feature level; first let the old release reach that level, or \
+             stop all nodes, copy their data directories and start them without --max-level"
         )
     })
 }

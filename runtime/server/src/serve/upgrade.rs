@@ -14,34 +14,34 @@ use dtask_proto::v1;
 
 use super::config::ServeConfig;
 use super::error::ServeError;
-use super::join;
 use super::probe::probe;
+use super::{backup, join};
 use crate::host::inbox::NodeHandle;
 use crate::storage;
 
-/// How often a node below the floor asks its peers. Raising the level takes a few commits.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a node below the floor asks its peers again. Raising the level takes a few commits.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Checks the configured peers before a step that cannot be undone: converting the data directory,
-/// or joining a cluster.
+/// Checks the configured peers before the node changes its directory or announces its levels.
 pub(super) async fn check_peers(
     config: &ServeConfig,
     client: &ClientConfig,
 ) -> Result<(), ServeError> {
     // The release that wrote log format 1 has no TLS.
     let plain = ClientConfig::default();
-    let client = match (storage::is_legacy(&config.data), storage::has_log(&config.data)) {
-        (true, _) => &plain,
-        (false, false) => client,
-        (false, true) => return Ok(()),
-    };
+    let client = if storage::is_legacy(&config.data) { &plain } else { client };
     let mut addresses = [join::others(config), config.join.clone()].concat();
     addresses.sort();
     addresses.dedup();
-    check(config.id, &probe(client, &addresses).await)
+    let Err(refusal) = check(config.id, &probe(client, &addresses).await) else { return Ok(()) };
+    // An old node that was absent from the upgrade must not keep the others from starting.
+    match backup::read_committed(&config.data) {
+        Ok((_, own)) if !own.state.is_below_floor() => Ok(()),
+        Ok(_) | Err(_) => Err(refusal),
+    }
 }
 
-/// Resolves if this node finds an old peer while its own state is below the floor.
+/// Resolves if an old peer starts later, while this node is still below the floor.
 pub(super) async fn wait_for_old_peer(client: &ClientConfig, node: NodeHandle) -> ServeError {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -75,7 +75,8 @@ fn check(own: NodeId, peers: &[(String, v1::Cluster)]) -> Result<(), ServeError>
     }
     Err(ServeError::Halted(format!(
         "cannot upgrade node by node, which needs release 0.4.0 at feature level {LEVEL_FLOOR}: {}. \
-         Stop all nodes, copy their data directories, and then start the new release on each",
+         Stop all nodes, copy their data directories, and then start the new release on each. \
+         Until then, you can start the old release on this node again",
         old.join(", and ")
     )))
 }
