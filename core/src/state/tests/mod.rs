@@ -19,6 +19,7 @@ mod keys;
 mod legacy;
 mod levels;
 mod model;
+mod old_rules;
 mod one_off;
 mod overlap;
 mod pauses;

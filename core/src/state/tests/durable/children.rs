@@ -132,14 +132,19 @@ fn failure_cancels_children_and_then_compensates_newest_first() {
 }
 
 #[test]
-fn name_of_a_failed_compensation_does_not_end_the_names_in_the_reason() {
-    let mut run = Run::new();
-    run.rig = run.rig.at_level(crate::member::LEVEL_4);
-    // The last `;` would end them if ` and more` followed it.
-    run.spawn(vec![task_entry("refund; card;", Undo)]);
-    run.fail();
-    run.complete(run.spawned("refund; card;"), AttemptOutcome::Failed, "gone");
-    assert_eq!(run.rig.status("a"), "failed compensation failed: refund%3B card%3B; broken");
+fn name_of_a_failed_compensation_does_not_end_the_names_in_the_reason_from_level_4() {
+    for (level, names) in [(3, "refund; card;"), (4, "refund%3B card%3B")] {
+        let mut run = Run::new();
+        run.rig = run.rig.at_level(level);
+        // The last `;` would end them if ` and more` followed it.
+        run.spawn(vec![task_entry("refund; card;", Undo)]);
+        run.fail();
+        run.complete(run.spawned("refund; card;"), AttemptOutcome::Failed, "gone");
+        assert_eq!(
+            run.rig.status("a"),
+            alloc::format!("failed compensation failed: {names}; broken")
+        );
+    }
 }
 
 #[test]
