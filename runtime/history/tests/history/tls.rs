@@ -66,10 +66,11 @@ async fn a_verified_server_is_written_and_read_over_tls() {
         writer.open(CLUSTER).await.unwrap_or_else(|error| panic!("{query}: {error}"));
         let reader = PostgresReader::new(url).expect("a thread");
         assert_eq!(reader.task("nobody").await, Ok(None), "{query}");
-        let clear = "SELECT bool_and(ssl), count(*) FROM pg_stat_ssl JOIN pg_stat_activity \
+        // The reader's pool can open a second connection while it releases the first.
+        let clear = "SELECT bool_and(ssl), count(*) >= 2 FROM pg_stat_ssl JOIN pg_stat_activity \
                      USING (pid) WHERE application_name = 'dtask'";
         let seen = server.psql("postgres", clear).expect("answers");
-        assert_eq!(seen, "t|2", "{query}: the writer's connection and the reader's are encrypted");
+        assert_eq!(seen, "t|t", "{query}: the writer's connection and the reader's are encrypted");
         drop((writer, reader));
         let gone = "SELECT count(pg_terminate_backend(pid, 5000)) FROM pg_stat_activity \
                     WHERE application_name = 'dtask'";
