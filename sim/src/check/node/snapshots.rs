@@ -263,8 +263,11 @@ impl Snapshots {
             self.checked_at.1 = turn.ran;
         }
         let is_checked = self.checkpoint == Some(turn.node.state().applied_index());
-        if is_checked || self.checkpoint != before || !turn.leads() {
+        if is_checked || self.checkpoint != before || turn.role.role != RaftRole::Leader {
             self.checked_at = (turn.now.mono, turn.ran);
+        } else if !turn.leads() {
+            // The entries that raise the level to the floor wait for a checkpoint like any others.
+            self.checked_at.1 = turn.ran;
         }
         // Leadership transfers can block several tries.
         let waited = turn.ran - self.checked_at.1;
