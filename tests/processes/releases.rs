@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use dtask_tests::process::binary;
 use dtask_tests::releases::fixture::committed;
 use dtask_tests::releases::{
-    A33E213, DC315614, E756E8D6, Layout, RELEASES, V0_3_0, V0_4_0, sessions, verify,
+    A33E213, DC315614, E756E8D6, Layout, V0_3_0, V0_4_0, sessions, verify,
 };
 
 fn upgrade(release: &str, layout: Layout) -> Result<()> {
@@ -65,11 +65,6 @@ fn backup_of_807a88ed_is_restored_without_history() -> Result<()> {
 }
 
 #[test]
-fn backup_of_807a88ed_continues_its_work() -> Result<()> {
-    restored_work(V0_3_0, Layout::ClusterSqlite)
-}
-
-#[test]
 fn sessions_of_807a88ed_end_at_a_restore() -> Result<()> {
     sessions::restore(&sessions::committed(V0_3_0), &binary("dtask"))
 }
@@ -80,18 +75,8 @@ fn dev_directory_of_e147067b_continues_its_work() -> Result<()> {
 }
 
 #[test]
-fn cluster_of_e147067b_continues_its_work() -> Result<()> {
-    upgrade(V0_4_0, Layout::ClusterSqlite)
-}
-
-#[test]
 fn backup_of_e147067b_continues_its_work() -> Result<()> {
     restored_work(V0_4_0, Layout::ClusterSqlite)
-}
-
-#[test]
-fn sessions_of_e147067b_survive_an_upgrade() -> Result<()> {
-    sessions::upgrade(&sessions::committed(V0_4_0), &binary("dtask"))
 }
 
 #[test]
@@ -110,13 +95,6 @@ fn restore_of_a_level_2_backup_keeps_later_durable_tasks_and_calendars() -> Resu
 }
 
 #[test]
-fn offline_commands_read_old_directories_without_changing_them() -> Result<()> {
-    RELEASES.into_iter().try_for_each(|release| {
-        verify::offline_commands(&committed(release, Layout::ClusterSqlite), &binary("dtask"))
-    })
-}
-
-#[test]
 fn damaged_snapshot_of_a33e213_is_not_converted() -> Result<()> {
     verify::damaged_snapshot(&committed(A33E213, Layout::ClusterSqlite), &binary("dtask"))
 }
@@ -128,7 +106,7 @@ fn interrupted_conversion_is_finished_at_the_next_start() -> Result<()> {
 
 #[cfg(feature = "slow")]
 mod slow {
-    use dtask_tests::releases::{BELOW_FLOOR, V0_4_0_HELD};
+    use dtask_tests::releases::{BELOW_FLOOR, RELEASES, V0_4_0_HELD};
 
     use super::*;
 
@@ -145,6 +123,28 @@ mod slow {
     #[test]
     fn sessions_of_807a88ed_survive_an_upgrade() -> Result<()> {
         sessions::upgrade(&sessions::committed(V0_3_0), &binary("dtask"))
+    }
+
+    #[test]
+    fn backup_of_807a88ed_continues_its_work() -> Result<()> {
+        restored_work(V0_3_0, Layout::ClusterSqlite)
+    }
+
+    #[test]
+    fn cluster_of_e147067b_continues_its_work() -> Result<()> {
+        upgrade(V0_4_0, Layout::ClusterSqlite)
+    }
+
+    #[test]
+    fn sessions_of_e147067b_survive_an_upgrade() -> Result<()> {
+        sessions::upgrade(&sessions::committed(V0_4_0), &binary("dtask"))
+    }
+
+    #[test]
+    fn offline_commands_read_old_directories_without_changing_them() -> Result<()> {
+        RELEASES.into_iter().try_for_each(|release| {
+            verify::offline_commands(&committed(release, Layout::ClusterSqlite), &binary("dtask"))
+        })
     }
 
     #[test]

@@ -12,10 +12,10 @@ const GOLDEN: &str = include_str!("../../../sim/seeds/golden.txt");
 
 #[test]
 fn seeded_simulations_keep_every_invariant_and_their_golden_hashes() {
-    // The tests of `dtask-sim` run the seeds below 16.
+    // The tests of `dtask-sim` run the seeds below 16, and the stage `world` those below 40.
     let plan = RunPlan {
         first: 16,
-        count: 6,
+        count: 4,
         profile: None,
         seconds: None,
         probed_within: 0,
@@ -32,8 +32,7 @@ fn seeded_simulations_keep_every_invariant_and_their_golden_hashes() {
     assert_eq!(summary.seeds, plan.count);
     let golden: Vec<_> = GOLDEN.lines().skip(16).take(4).collect();
     assert_eq!(
-        hashes[..4],
-        golden,
+        hashes, golden,
         "the traces have changed; if that is intended, refresh the hashes as \
          docs/internals/simulation.md describes"
     );
