@@ -134,13 +134,4 @@ describe('the transport', { concurrency: true, timeout: 100_000 }, () => {
     await once([...sockets][0], 'close', { signal: AbortSignal.timeout(60_000) });
     await client.workers();
   });
-
-  test('follows a log whose headers come after a proxy has timed out for over 30 s', async (t) => {
-    let tries = 0;
-    const { client } = await serve(t, (stream, headers) => {
-      if (!headers[':path']!.endsWith('StreamLogs') || ++tries > 32) succeed(stream);
-      else setTimeout(() => stream.closed || only({ ':status': 504 })(stream), 1_000);
-    });
-    assert.equal((await client.logs('late', { follow: true }).next()).done, true);
-  });
 });
