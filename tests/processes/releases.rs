@@ -21,19 +21,14 @@ fn absent_node(release: &'static str) -> Result<()> {
     verify::absent_node(&archive, &binary("dtask")).context(release)
 }
 
-fn upgrade_on_sqlite(release: &str) -> Result<()> {
-    upgrade(release, Layout::Dev)?;
-    upgrade(release, Layout::ClusterSqlite)
+#[test]
+fn dev_directory_of_a33e213_is_converted() -> Result<()> {
+    upgrade(A33E213, Layout::Dev)
 }
 
 #[test]
-fn data_of_a33e213_is_converted() -> Result<()> {
-    upgrade_on_sqlite(A33E213)
-}
-
-#[test]
-fn data_of_e756e8d6_opens() -> Result<()> {
-    upgrade_on_sqlite(E756E8D6)
+fn dev_directory_of_e756e8d6_opens() -> Result<()> {
+    upgrade(E756E8D6, Layout::Dev)
 }
 
 #[test]
@@ -43,8 +38,8 @@ fn backup_of_e756e8d6_is_restored() -> Result<()> {
 }
 
 #[test]
-fn data_of_dc315614_opens() -> Result<()> {
-    upgrade_on_sqlite(DC315614)
+fn dev_directory_of_dc315614_opens() -> Result<()> {
+    upgrade(DC315614, Layout::Dev)
 }
 
 #[test]
@@ -109,6 +104,21 @@ mod slow {
     use dtask_tests::releases::{BELOW_FLOOR, RELEASES, V0_4_0_HELD};
 
     use super::*;
+
+    #[test]
+    fn cluster_of_a33e213_is_converted() -> Result<()> {
+        upgrade(A33E213, Layout::ClusterSqlite)
+    }
+
+    #[test]
+    fn cluster_of_e756e8d6_opens() -> Result<()> {
+        upgrade(E756E8D6, Layout::ClusterSqlite)
+    }
+
+    #[test]
+    fn cluster_of_dc315614_opens() -> Result<()> {
+        upgrade(DC315614, Layout::ClusterSqlite)
+    }
 
     #[test]
     fn cluster_of_807a88ed_continues_its_work() -> Result<()> {

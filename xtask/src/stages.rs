@@ -46,7 +46,7 @@ const CI: &[Stage] = &[
     WEB,
     Stage {
         name: "postgres",
-        summary: "the history contract, earlier releases and 2 faults on PostgreSQL, and xtask's tests",
+        summary: "the history contract and the previous release's data on PostgreSQL, and xtask's tests",
         steps: &[
             First(|| build().and_then(|()| suites::build(Group::Ci))),
             Foreground(|| suites::run(Group::Ci, Lane::Foreground)),

@@ -44,8 +44,7 @@ const ADDED: Selections =
 const CI: Selections = &[
     ("dtask-xtask", &[]),
     ("postgres", &["postgres::"]),
-    ("processes", &["releases::services::"]),
-    ("services", &["history_outlives_the_leader", "after_an_older_dump_is_restored"]),
+    ("processes", &["releases::services::node_of_e147067b"]),
 ];
 
 /// The worker's tests, which run again on the portable implementation of

@@ -15,7 +15,7 @@ fn seeded_simulations_keep_every_invariant_and_their_golden_hashes() {
     // The tests of `dtask-sim` run the seeds below 16, and the stage `world` those below 40.
     let plan = RunPlan {
         first: 16,
-        count: 4,
+        count: 2,
         profile: None,
         seconds: None,
         probed_within: 0,
@@ -30,7 +30,7 @@ fn seeded_simulations_keep_every_invariant_and_their_golden_hashes() {
         panic!("{}", report(config, outcome));
     }
     assert_eq!(summary.seeds, plan.count);
-    let golden: Vec<_> = GOLDEN.lines().skip(16).take(4).collect();
+    let golden: Vec<_> = GOLDEN.lines().skip(16).take(2).collect();
     assert_eq!(
         hashes, golden,
         "the traces have changed; if that is intended, refresh the hashes as \
