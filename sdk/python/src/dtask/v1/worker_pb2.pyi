@@ -346,7 +346,7 @@ class SessionOpen(_message.Message):
     def __init__(self, assignments: _Optional[_Iterable[_Union[AttemptAssignment, _Mapping]]] = ...) -> None: ...
 
 class AttemptAssignment(_message.Message):
-    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue", "journal", "stores_error_class", "moved_from_us", "follows_unknown_outcome")
+    __slots__ = ("token", "task_id", "task_name", "run", "attempt", "kind", "payload", "scheduled_for_us", "run_timeout_ms", "step", "upstreams", "saved", "timezone", "tags", "traceparent", "tracestate", "queue", "journal", "stores_error_class", "moved_from_us", "follows_unknown_outcome", "at_most_once")
     class TagsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -375,6 +375,7 @@ class AttemptAssignment(_message.Message):
     STORES_ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     MOVED_FROM_US_FIELD_NUMBER: _ClassVar[int]
     FOLLOWS_UNKNOWN_OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    AT_MOST_ONCE_FIELD_NUMBER: _ClassVar[int]
     token: int
     task_id: str
     task_name: str
@@ -396,7 +397,8 @@ class AttemptAssignment(_message.Message):
     stores_error_class: bool
     moved_from_us: int
     follows_unknown_outcome: bool
-    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ..., stores_error_class: _Optional[bool] = ..., moved_from_us: _Optional[int] = ..., follows_unknown_outcome: _Optional[bool] = ...) -> None: ...
+    at_most_once: bool
+    def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ..., stores_error_class: _Optional[bool] = ..., moved_from_us: _Optional[int] = ..., follows_unknown_outcome: _Optional[bool] = ..., at_most_once: _Optional[bool] = ...) -> None: ...
 
 class RunJournal(_message.Message):
     __slots__ = ("entries", "key_run")
