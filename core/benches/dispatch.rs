@@ -172,6 +172,7 @@ fn workers() -> Sessions {
             draining: false,
             lease: LEASE_TTL,
             durable: false,
+            app: "".into(),
         };
         assert!(sessions.hello(NOW, SessionId(worker), hello, &mut Outbox::new()));
         sessions.session_mut(SessionId(worker)).expect("it is there").active = true;

@@ -177,6 +177,7 @@ impl Cluster {
                 draining: false,
                 lease: LEASE_TTL,
                 durable: false,
+                app: "".into(),
             };
             self.step(Input::Worker {
                 session: SessionId(worker),

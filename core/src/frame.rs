@@ -117,6 +117,8 @@ pub struct Hello {
     pub lease: Duration,
     /// True if the worker can run durable tasks.
     pub durable: bool,
+    /// The name of the application that defines `kinds`, or empty.
+    pub app: Box<str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -328,6 +330,10 @@ pub struct Assignment {
     pub journal: Option<Vec<JournalEntry>>,
     /// The cluster stores the classes of this attempt's errors.
     pub stores_error_class: bool,
+    /// An earlier attempt of the run may have done its work, although it reported no result.
+    pub follows_unknown_outcome: bool,
+    /// Interrupting this attempt fails the run.
+    pub at_most_once: bool,
     /// The run number in the idempotency keys of steps, if it is not `run`. Only with a journal.
     pub key_run: Option<RunNumber>,
 }

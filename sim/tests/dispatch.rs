@@ -144,6 +144,7 @@ impl Workload {
             draining: self.rng.chance(1, 20),
             lease: LEASE_TTL,
             durable: false,
+            app: "".into(),
         };
         self.workers.insert(worker, (session, Vec::new()));
         self.step(Input::Worker { session, frame: WorkerFrame::Hello(hello) });

@@ -317,6 +317,8 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         trace: dtask_core::spec::TraceContext::default(),
         journal: None,
         stores_error_class: true,
+        follows_unknown_outcome: false,
+        at_most_once: false,
         key_run: None,
     }
 }

@@ -142,6 +142,7 @@ impl Worker {
             draining: self.drain.is_some(),
             lease: self.config.lease,
             durable: self.config.durable,
+            app: "".into(),
         };
         let frame = WorkerFrame::Hello(hello);
         out.push(Effect::Send { connection, session: None, frame });

@@ -74,6 +74,7 @@ impl<'a> CommandLine<'a> {
             draining: false,
             lease: limits::LEASE_TTL_MIN,
             durable: false,
+            app: "".into(),
         }
     }
 

@@ -301,6 +301,7 @@ fn frames() -> Vec<Seed> {
         draining: false,
         lease: limits::LEASE_TTL,
         durable: false,
+        app: "".into(),
     };
     let report = AttemptReport {
         token: Token(4),
@@ -351,6 +352,8 @@ fn frames() -> Vec<Seed> {
         trace: dtask_core::spec::TraceContext::default(),
         journal: Some(write().changes.entries),
         stores_error_class: true,
+        follows_unknown_outcome: false,
+        at_most_once: false,
         key_run: None,
     };
     let leader = [

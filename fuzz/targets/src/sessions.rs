@@ -248,6 +248,7 @@ impl SessionHarness {
                 draining: u.ratio(1, 8)?,
                 lease: limits::LEASE_TTL_MIN,
                 durable: true,
+                app: "".into(),
             }),
             3 | 4 => {
                 WorkerFrame::Heartbeat { seq: u.int_in_range(0..=9)?, tokens: self.tokens(u)? }

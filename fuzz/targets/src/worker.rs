@@ -354,6 +354,8 @@ impl WorkerFuzzer {
                 trace: dtask_core::spec::TraceContext::default(),
                 journal: u.ratio(1, 4)?.then(Vec::new),
                 stores_error_class: true,
+                follows_unknown_outcome: false,
+                at_most_once: false,
                 key_run: None,
             });
         }

@@ -138,13 +138,9 @@ fn is_close_of(report: &AttemptReport, close: &Close<'_>, ledger: &Ledger) -> bo
         saved: _,
         progress: _,
     } = report;
-    // S37: an interrupted at-most-once attempt counts as started unless the worker denies it.
-    let assumed_start = ledger.attempt(*token).filter(|attempt| {
-        let run = ledger.record(attempt.serial);
-        *outcome == AttemptOutcome::Interrupted
-            && !not_started
-            && run.is_some_and(|run| run.profile.conditions().at_most_once)
-    });
+    // S37, S134: an interrupted attempt counts as started unless the worker denies it.
+    let assumed_start =
+        ledger.attempt(*token).filter(|_| *outcome == AttemptOutcome::Interrupted && !not_started);
     let expected = Close {
         slot: close.slot,
         token: *token,

@@ -174,6 +174,7 @@ impl RestoredCluster {
             draining: false,
             lease: limits::LEASE_TTL,
             durable: true,
+            app: "".into(),
         }));
         self.run(TURNS_PER_SECOND, promises)?;
         let opened = self.state().attempts_opened() - view.attempts_opened;

@@ -150,6 +150,7 @@ fn hellos(workers: &[ModelWorker], state: &State) -> Vec<Hello> {
             draining,
             lease,
             durable: true,
+            app: "".into(),
         }
     };
     let mut known: Vec<_> = state.instances().filter(|it| it.0 != InstanceId::SCHEDULER).collect();

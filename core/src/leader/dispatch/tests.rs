@@ -67,6 +67,7 @@ impl DispatchFixture {
             draining: false,
             lease: Duration::from_secs(15),
             durable: false,
+            app: "".into(),
         };
         let session = SessionId(number);
         assert!(self.sessions.hello(NOW, session, hello, &mut Outbox::new()));

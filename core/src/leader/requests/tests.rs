@@ -57,6 +57,7 @@ impl MutationFixture {
             draining: false,
             lease: limits::LEASE_TTL,
             durable: false,
+            app: "".into(),
         };
         let frame = WorkerFrame::Hello(hello);
         self.leader.workers.on_frame(at(0), session, frame, &self.state, &mut self.out);

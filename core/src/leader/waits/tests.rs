@@ -67,6 +67,7 @@ fn connect(rig: &mut LeaderFixture, slots: u32) {
         draining: false,
         lease: limits::LEASE_TTL,
         durable: false,
+        app: "".into(),
     };
     let frame = WorkerFrame::Hello(hello);
     rig.leader.on_confirmed_frame(rig.now, SessionId(2), frame, &rig.state, &mut Outbox::new());

@@ -21,6 +21,8 @@ pub struct Capabilities {
     queues: Vec<Box<str>>,
     /// Patterns for whole namespaces. A worker with no names and no patterns serves all queues.
     namespaces: Vec<Box<str>>,
+    /// The application that defines the types, or empty.
+    app: Box<str>,
 }
 
 /// The groups of all connected workers.
@@ -41,7 +43,7 @@ impl Capabilities {
         queues.sort_unstable();
         let namespaces =
             queues.extract_if(.., |word| namespace::wildcard_prefix(word).is_some()).collect();
-        Self { kinds, queues, namespaces }
+        Self { kinds, queues, namespaces, app: hello.app.clone() }
     }
 
     pub fn serves(&self, queue: &str, kind: &str) -> bool {
@@ -54,6 +56,22 @@ impl Capabilities {
         let all = self.queues.is_empty() && self.namespaces.is_empty();
         let within = || self.namespaces.iter().any(|word| namespace::matches(word, prefix));
         contains(&self.kinds, kind) && (all || within())
+    }
+
+    /// Whether `other` serves this type on a queue that this worker names or has a pattern for.
+    fn names_queue_of(&self, other: &Self, kind: &str) -> bool {
+        let mut prefixes = self.namespaces.iter().filter_map(|it| namespace::wildcard_prefix(it));
+        self.queues().any(|queue| other.serves(queue, kind))
+            || prefixes.any(|prefix| other.serves_by_wildcard(prefix, kind))
+    }
+
+    /// A type that both workers serve on some queue.
+    fn shared_kind(&self, other: &Self) -> Option<&str> {
+        // The queues are the same for all types, so the first common type decides.
+        let kind = self.kinds().find(|kind| contains(&other.kinds, kind))?;
+        let serves_all = self.queues.is_empty() && self.namespaces.is_empty();
+        (serves_all || self.names_queue_of(other, kind) || other.names_queue_of(self, kind))
+            .then_some(kind)
     }
 
     /// Whether the worker serves queues that it does not name.
@@ -76,6 +94,24 @@ fn contains(sorted: &[Box<str>], name: &str) -> bool {
 }
 
 impl WorkerGroups {
+    /// Why a worker must be refused because it would run the tasks of another application.
+    /// Upholds S135.
+    pub fn conflict(&self, offer: &Capabilities) -> Option<Box<str>> {
+        if offer.app.is_empty() || self.by_capabilities.contains_key(offer) {
+            return None;
+        }
+        let others = self.by_capabilities.keys();
+        let mut others = others.filter(|other| !other.app.is_empty() && other.app != offer.app);
+        let (other, kind) = others.find_map(|it| Some((&it.app, offer.shared_kind(it)?)))?;
+        let reason = alloc::format!(
+            "the apps {:?} and {other:?} both serve the task type {kind:?} on the same queue, so \
+             each would run the other's tasks; give the apps their own queues or namespaces, or \
+             rename the type in one of them",
+            offer.app
+        );
+        Some(reason.into())
+    }
+
     pub fn join(&mut self, offer: Capabilities) -> WorkerGroupId {
         if let Some(&group) = self.by_capabilities.get(&offer) {
             self.members[group] += 1;

@@ -17,6 +17,11 @@ pub(super) fn refusal_reason(hello: &Hello) -> Option<Box<str>> {
             .into(),
         );
     }
+    let (app_chars, most) = (hello.app.chars().count(), limits::NAME_CHARS_MAX);
+    if app_chars > most {
+        let reason = alloc::format!("app: has {app_chars} characters, but the limit is {most}");
+        return Some(reason.into());
+    }
     if hello.slots > limits::WORKER_SLOTS_MAX {
         return Some(
             alloc::format!(

@@ -72,15 +72,15 @@ impl Reports {
     }
 }
 
-/// The start time to record for an interrupted at-most-once attempt whose report has none.
+/// The start time to record for an interrupted attempt whose report has none.
 ///
-/// `apply` runs such a task again only if the `Close` has no start time. A report can lack one for other
-/// reasons, for example when a watchdog speaks for a dead worker. So unless the worker asserts that it never
-/// invoked the handler, the attempt counts as started when it was opened. Upholds S37.
+/// `apply` takes a `Close` without a start time as proof that the handler did no work. A report can
+/// lack one for other reasons, for example when a watchdog speaks for a dead worker. So unless the
+/// worker asserts that it never invoked the handler, the attempt counts as started when it was
+/// opened. Upholds S37 and S134.
 fn assumed_start(report: &AttemptReport, state: &State) -> Option<Timestamp> {
     if report.outcome != AttemptOutcome::Interrupted || report.not_started {
         return None;
     }
-    let attempt = state.open_attempt(report.token)?;
-    state.profile_of(attempt.target)?.conditions().at_most_once.then_some(attempt.opened_at)
+    Some(state.open_attempt(report.token)?.opened_at)
 }

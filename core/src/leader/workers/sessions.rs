@@ -102,7 +102,7 @@ pub struct Sessions {
 
 impl Sessions {
     /// Opens a session and closes any older one of the same instance. Returns `false` if the worker
-    /// is refused, which is permanent for an invalid `Hello`.
+    /// is refused, which is permanent for an invalid `Hello` or a type of another application.
     pub fn hello(
         &mut self,
         now: Instant,
@@ -110,7 +110,8 @@ impl Sessions {
         hello: Hello,
         out: &mut Outbox<Effect>,
     ) -> bool {
-        if let Some(reason) = refusal_reason(&hello) {
+        let offer = Capabilities::of(&hello);
+        if let Some(reason) = refusal_reason(&hello).or_else(|| self.groups.conflict(&offer)) {
             out.push(Effect::ToWorker { session: id, frame: LeaderFrame::Refused { reason } });
             out.push(Effect::CloseSession { session: id });
             return false;
@@ -132,7 +133,7 @@ impl Sessions {
         self.disconnected.remove(&hello.instance);
         // A watchdog reports a worker's death under its name, and offers no types.
         self.lost.retain(|(_, lost)| lost.hello.name != hello.name || hello.kinds.is_empty());
-        let group = self.groups.join(Capabilities::of(&hello));
+        let group = self.groups.join(offer);
         self.arrivals += 1;
         self.changed_sessions.insert(id);
         let session = WorkerSession {

@@ -14,6 +14,7 @@ fn hello(instance: u64) -> Hello {
         draining: false,
         lease: limits::LEASE_TTL,
         durable: false,
+        app: "".into(),
     }
 }
 

@@ -51,6 +51,7 @@ fn start(sole: &mut TestNode) -> Vec<(Token, AttemptEvent)> {
         draining,
         lease,
         durable: false,
+        app: "".into(),
     };
     tell(sole, WorkerFrame::Hello(hello));
     events(sole.turns(10))

@@ -144,6 +144,7 @@ fn large_attempts_are_delivered_over_consecutive_turns() {
         draining,
         lease,
         durable: false,
+        app: "".into(),
     };
     sole.step(Input::Worker { session: SessionId(1), frame: WorkerFrame::Hello(hello) });
     let mut sent = Vec::new();

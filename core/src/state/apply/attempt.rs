@@ -158,6 +158,13 @@ impl State {
                 } else {
                     self.edit(slot).record(|record| record.failures += u16::from(counts));
                 }
+                // Upholds S134. A durable run's journal already says what it has done.
+                if (bounded.was_broken_off() || bounded.outcome == AttemptOutcome::TimedOut)
+                    && self.rules().records_unknown_outcome()
+                    && !self.records.is_durable(slot)
+                {
+                    self.edit(slot).conditions_head(|head| head.has_unknown_outcome = true);
+                }
                 let until = self.meta.at.plus_micros(wait);
                 // A suspension has a row in the journal instead.
                 if self.rules().records_backoff()
@@ -242,12 +249,8 @@ impl State {
         else {
             return next;
         };
-        // Upholds S37: an interrupted handler may have done its work, unless it asked to run again.
-        let Close { started_at, again_after_ms, .. } = close.reported;
-        let was_interrupted = close.outcome == AttemptOutcome::Interrupted
-            && started_at.is_some()
-            && again_after_ms.is_none();
-        if conditions.at_most_once && (was_interrupted || close.outcome == AttemptOutcome::Lost) {
+        // Upholds S37.
+        if conditions.at_most_once && close.was_broken_off() {
             return AfterAttempt::Fail(FinishReason::OutcomeUnknown);
         }
         let wait = match next {
@@ -403,6 +406,16 @@ impl<'a> BoundedClose<'a> {
             backoff: None,
             error_class: self.error_class,
         }
+    }
+
+    /// Whether the handler ended at an unknown point of its work: it was lost, or it was interrupted
+    /// without having asked to run again.
+    fn was_broken_off(&self) -> bool {
+        let Close { started_at, again_after_ms, .. } = self.reported;
+        self.outcome == AttemptOutcome::Lost
+            || self.outcome == AttemptOutcome::Interrupted
+                && started_at.is_some()
+                && again_after_ms.is_none()
     }
 
     fn suspension(&self) -> Option<Suspension<&'a str>> {

@@ -38,6 +38,7 @@ impl State {
         };
         let queue = namespace::local_name(namespace::of(id), &profile.queue);
         let journal = self.journal_of(run);
+        let head = self.records.conditions(run.slot).map(|it| &it.head);
         Some(Assignment {
             token,
             task_id: id.into(),
@@ -54,11 +55,7 @@ impl State {
             run_timeout_ms: profile.run_timeout_ms,
             step: step.unwrap_or_default().into(),
             upstreams,
-            saved: self
-                .records
-                .conditions(run.slot)
-                .map(|it| it.head.checkpoint.clone())
-                .unwrap_or_default(),
+            saved: head.map(|it| it.checkpoint.clone()).unwrap_or_default(),
             timezone: self.zone_of(workflow.unwrap_or(run)).unwrap_or_default().into(),
             queue: if queue == defaults::QUEUE { "" } else { queue }.into(),
             tags: tagged.about.tags.clone(),
@@ -66,6 +63,8 @@ impl State {
             key_run: journal.as_ref().and_then(|_| self.records.journal(run.slot)?.head.key_run),
             journal,
             stores_error_class: true,
+            follows_unknown_outcome: head.is_some_and(|it| it.has_unknown_outcome),
+            at_most_once: profile.conditions().at_most_once,
         })
     }
 

@@ -1,5 +1,5 @@
-//! The rules of the feature levels below [`LEVEL_FLOOR`], which `apply` keeps only to replay old
-//! logs (P15.4).
+//! The rules that differ between feature levels. Those below [`LEVEL_FLOOR`] are kept only to replay
+//! old logs (P15.4).
 //!
 //! A cluster serves no request below the floor, so no other code needs to know these levels. But the
 //! nodes of a stopped cluster have snapshots at different indexes, and they stay identical only if
@@ -15,9 +15,9 @@ mod command_level;
 pub(super) mod legacy;
 
 use super::State;
-use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_FLOOR};
+use crate::member::{LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_FLOOR};
 
-/// The behavior of `apply` at one feature level. From the floor on, every rule holds.
+/// The behavior of `apply` at one feature level.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     level: u32,
@@ -115,6 +115,10 @@ rules! {
         keeps_entry_details,
         /// A hook or a compensation inherits the notification receivers of its root.
         notifies_for_root,
+    }
+    LEVEL_5 {
+        /// A run records that one of its attempts has an unknown outcome.
+        records_unknown_outcome,
     }
 }
 

@@ -156,6 +156,9 @@ fn restore_phase(
     if run.lost > 0 {
         state.edit(slot).conditions_head(|head| head.lost = run.lost);
     }
+    if run.has_unknown_outcome && state.rules().records_unknown_outcome() {
+        state.edit(slot).conditions_head(|head| head.has_unknown_outcome = true);
+    }
     match run.until.filter(|until| *until > state.meta.at) {
         _ if running => return reopen(state, slot, run, changes),
         // `recreate` skips this run once all of the task's runs exist.

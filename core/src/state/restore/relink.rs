@@ -32,15 +32,24 @@ pub(super) fn relink(
         let after = profile.conditions().after.clone();
         let waited = before.map_or(!after.is_empty(), |run_conditions| run_conditions.head.waits);
         let (waits, before) = (waited && !links.is_released(run.task), before.unwrap_or(&none));
-        // History has the newer count for a run that was recreated.
-        let lost = state.records.conditions(slot).map_or(0, |it| it.head.lost);
+        // History knows the newer attempts of a run that was recreated.
+        let newer = state.records.conditions(slot).unwrap_or(&none);
+        let lost = newer.head.lost.max(before.head.lost);
+        let has_unknown_outcome = newer.head.has_unknown_outcome || before.head.has_unknown_outcome;
         state.edit(slot).drop_conditions();
         let dependent = Dependent { slot, run, after: &after, before, waits };
         let mut parts = dependent.upstreams(state, links, warnings);
-        let (upstreams, lost) = (parts.len() as u16, lost.max(before.head.lost));
+        let (upstreams, before_head) = (parts.len() as u16, before.head.clone());
         // The parent may be in another slot now. `durable` links the children that are still
         // awaited, and cancels the others.
-        let head = ConditionsHead { upstreams, waits, lost, parent: None, ..before.head.clone() };
+        let head = ConditionsHead {
+            upstreams,
+            waits,
+            lost,
+            has_unknown_outcome,
+            parent: None,
+            ..before_head
+        };
         parts.extend(links.steps(state, slot, before.steps()).unwrap_or_default());
         state.edit(slot).conditions_head(|held| *held = head);
         for (index, part) in parts.into_iter().enumerate() {

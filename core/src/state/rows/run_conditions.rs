@@ -51,6 +51,8 @@ pub(crate) struct ConditionsHead {
     pub(crate) parent: Option<Box<ParentLink>>,
     /// The names of the run's compensations that have not succeeded, for its reason. Level 3.
     pub(crate) failed_undos: Option<Box<str>>,
+    /// Whether an attempt of the run has ended with an unknown outcome. Level 5.
+    pub(crate) has_unknown_outcome: bool,
 }
 
 /// The durable run that waits for a task, and the name of the task's entry in its journal.
@@ -65,6 +67,7 @@ const WAITS: u8 = 1;
 const LOST_FOLLOWS: u8 = 2;
 const WAS_DEMOTED: u8 = 4;
 const FAMILY_FOLLOWS: u8 = 8;
+const HAS_UNKNOWN_OUTCOME: u8 = 16;
 
 /// The condition that finished a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,7 +190,8 @@ impl ConditionsHead {
             if self.waits { WAITS } else { 0 }
                 | if self.lost > 0 { LOST_FOLLOWS } else { 0 }
                 | if self.was_demoted { WAS_DEMOTED } else { 0 }
-                | if has_family { FAMILY_FOLLOWS } else { 0 },
+                | if has_family { FAMILY_FOLLOWS } else { 0 }
+                | if self.has_unknown_outcome { HAS_UNKNOWN_OUTCOME } else { 0 },
         );
         if self.lost > 0 {
             out.put_u16(self.lost);
@@ -207,8 +211,8 @@ impl ConditionsHead {
         let (alarm, queued_since) = (from.option(Cursor::time)?, from.option(Cursor::time)?);
         let (late_notified, upstreams, bits) = (from.flag()?, from.u16()?, from.u8()?);
         let lost = if bits & LOST_FOLLOWS == 0 { 0 } else { from.u16()? };
-        if bits & !(WAITS | WAS_DEMOTED | FAMILY_FOLLOWS) != if lost > 0 { LOST_FOLLOWS } else { 0 }
-        {
+        let others = WAITS | WAS_DEMOTED | FAMILY_FOLLOWS | HAS_UNKNOWN_OUTCOME;
+        if bits & !others != if lost > 0 { LOST_FOLLOWS } else { 0 } {
             return Err(DecodeError::Range("a count of lost attempts"));
         }
         let (mut parent, mut failed_undos) = (None, None);
@@ -231,6 +235,7 @@ impl ConditionsHead {
             waits: bits & WAITS != 0,
             lost,
             was_demoted: bits & WAS_DEMOTED != 0,
+            has_unknown_outcome: bits & HAS_UNKNOWN_OUTCOME != 0,
             finish_reason: from.option(|from| from.one_of("a reason", &FinishReason::ALL))?,
             checkpoint: Bytes::copy_from_slice(from.bytes()?),
         })

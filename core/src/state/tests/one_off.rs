@@ -166,6 +166,33 @@ fn exponential_backoff_doubles_with_jitter_up_to_the_maximum() {
 }
 
 #[test]
+fn unknown_outcome_is_told_to_every_later_attempt() {
+    use AttemptOutcome::{Failed, Interrupted, Lost, TimedOut};
+    let started = Some(Timestamp::from_seconds(1));
+    for (outcome, started_at, again_after_ms, is_unknown) in [
+        (Lost, None, None, true),
+        (TimedOut, started, None, true),
+        (Interrupted, started, None, true),
+        (Interrupted, None, None, false),
+        (Interrupted, started, Some(0), false),
+        (Failed, started, None, false),
+    ] {
+        let mut rig = StateFixture::new().at_level(crate::member::LEVEL_5);
+        let task = created(rig.run_with(&profile(9), &[Command::Create(create("a"))])[0]);
+        let token = rig.start(task, 1);
+        let report = crate::state::Close { started_at, again_after_ms, ..close(token, outcome) };
+        rig.one(Command::Close(report));
+        for attempt in [2, 3] {
+            rig.advance(3_600);
+            let token = rig.start(task, attempt);
+            let given = rig.state.assignment(task, token).expect("it is open");
+            assert_eq!(given.follows_unknown_outcome, is_unknown, "{outcome:?} {started_at:?}");
+            rig.end(token, Failed);
+        }
+    }
+}
+
+#[test]
 fn interrupted_attempt_uses_no_retry() {
     let mut rig = StateFixture::new();
     let task = created(rig.run_with(&profile(0), &[Command::Create(create("a"))])[0]);

@@ -258,6 +258,7 @@ fn encode_hello(hello: Hello) -> pb::WorkerHello {
         draining: hello.draining,
         durable: hello.durable,
         reads_key_run: hello.durable,
+        app: hello.app.into_string(),
         lease_ms: u32::try_from(hello.lease.as_millis()).unwrap_or(u32::MAX),
     }
 }
@@ -277,6 +278,7 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
         draining: hello.draining,
         // Without `key_run`, a retry would repeat a step under another idempotency key (P19.8).
         durable: hello.durable && hello.reads_key_run,
+        app: hello.app.into(),
         lease: match hello.lease_ms {
             0 => limits::LEASE_TTL,
             ms => Duration::from_millis(ms.into()),
@@ -374,6 +376,8 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
         moved_from_us: assignment.moved_from.map_or(0, Timestamp::as_micros),
         run_timeout_ms: assignment.run_timeout_ms,
         stores_error_class: assignment.stores_error_class,
+        follows_unknown_outcome: assignment.follows_unknown_outcome,
+        at_most_once: assignment.at_most_once,
         step: assignment.step.into(),
         upstreams: assignment.upstreams,
         saved: assignment.saved,
@@ -412,6 +416,8 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
             .map(Timestamp::from_micros),
         run_timeout_ms: assignment.run_timeout_ms,
         stores_error_class: assignment.stores_error_class,
+        follows_unknown_outcome: assignment.follows_unknown_outcome,
+        at_most_once: assignment.at_most_once,
         step: assignment.step.into(),
         upstreams: assignment.upstreams,
         saved: assignment.saved,

@@ -200,6 +200,8 @@ fn assignment(token: u64) -> Assignment {
         trace: crate::spec::TraceContext::default(),
         journal: None,
         stores_error_class: true,
+        follows_unknown_outcome: false,
+        at_most_once: false,
         key_run: None,
     }
 }

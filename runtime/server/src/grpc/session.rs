@@ -281,6 +281,7 @@ mod tests {
             draining,
             lease,
             durable: false,
+            app: "".into(),
         };
         resolve_queues(&mut hello, Some("shop"), Some(&grant)).ok().map(|()| hello)
     }

@@ -33,6 +33,8 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         trace: dtask_core::spec::TraceContext::default(),
         journal: None,
         stores_error_class: true,
+        follows_unknown_outcome: false,
+        at_most_once: false,
         key_run: None,
     }
 }

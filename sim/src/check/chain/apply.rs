@@ -69,7 +69,8 @@ impl CommittedLog {
         meanings: &mut LedgerEvents,
     ) -> Verdict {
         self.ledger.s16_time_never_decreases(index, bytes.at())?;
-        let mut entry = EntryContext { index, at: bytes.at(), bytes, by: None };
+        let level = self.level.now();
+        let mut entry = EntryContext { index, at: bytes.at(), bytes, by: None, level };
         for (command, &answer) in bytes.commands().zip(&self.changes.answers) {
             let command = command.map_err(|error| undecodable(index, error))?;
             // Only `apply` finds out that the task of a backfill is not a schedule.
@@ -98,6 +99,7 @@ impl CommittedLog {
                 _ => {}
             }
             self.level.apply(index, &command, answer, &self.members)?;
+            entry.level = self.level.now();
             self.intents.s65_command_matches_a_request(entry, &command, answer, &self.ledger)?;
             self.worker_messages.s65_command_matches_a_message(&command, answer, &self.ledger)?;
             let meaning = self.ledger.apply(entry, &command, answer)?;

@@ -61,9 +61,16 @@ impl Ledger {
             journal: _,
             key_run: _,
             stores_error_class,
+            follows_unknown_outcome,
+            at_most_once,
         } = given;
         let Some(known) = self.attempt(*token) else { return Ok(()) };
         crate::check::hold!("S130", *stores_error_class, "{given:?} turns error classes off");
+        hold!(
+            "S134",
+            *follows_unknown_outcome == known.follows_unknown_outcome,
+            "{given:?} misstates the outcomes of the attempts before {known:?}"
+        );
         let run = &self.records[&known.serial];
         let Some((revision, expected_payload)) = run.began else { return Ok(()) };
         let payload_hash = xxh3_64(payload);
@@ -72,6 +79,7 @@ impl Ledger {
             format_args!("the assignment {token} of {}, begun at revision {revision},", run.id),
             payload_hash == expected_payload,
             kind == &run.profile.kind,
+            at_most_once == &run.profile.conditions().at_most_once,
             run_timeout_ms == &run.profile.run_timeout_ms,
         );
 

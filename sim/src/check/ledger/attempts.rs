@@ -75,6 +75,7 @@ impl Ledger {
             opened_at: entry.at,
             outcome: None,
             number: record.visible.attempts,
+            follows_unknown_outcome: record.flow.has_unknown_outcome,
             stop: None,
             writes: 0,
             result: None,
@@ -137,7 +138,10 @@ impl Ledger {
         if close.outcome == AttemptOutcome::Succeeded {
             record.flow.outcome.result = Some((token, close.output.to_vec()));
         }
-        let unknown = policy::is_unknown(record, close);
+        record.flow.has_unknown_outcome |= entry.level >= dtask_core::member::LEVEL_5
+            && !profile.conditions().needs.durable
+            && (close.outcome == AttemptOutcome::TimedOut || policy::is_broken_off(close));
+        let unknown = profile.conditions().at_most_once && policy::is_broken_off(close);
         hold!(
             "S37",
             !(unknown && retried),

@@ -30,6 +30,8 @@ pub(super) struct ConditionState {
     pub(super) interruptions: u32,
     /// The number of lost attempts that count against `lost_retries`.
     pub(super) losses: u32,
+    /// An attempt has ended with an unknown outcome, at a level that records it.
+    pub(super) has_unknown_outcome: bool,
     /// The checkpoint with which the latest attempt opened, and each one saved since.
     pub(super) checkpoints: Vec<Vec<u8>>,
     /// The serials of its upstream tasks, each with its outcome once it has finished.

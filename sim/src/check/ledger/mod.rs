@@ -168,6 +168,8 @@ pub struct EntryContext<'a> {
     pub bytes: &'a EntryRef<'a>,
     /// The caller of the current command, if the cluster authenticates callers.
     pub by: Option<PrincipalRef<'a>>,
+    /// The feature level at which the current command is applied.
+    pub level: u32,
 }
 
 impl Ledger {

@@ -51,12 +51,11 @@ pub(super) fn fails(record: &LedgerRecord, close: &Close<'_>) -> bool {
     }
 }
 
-/// S37: whether the outcome of an at-most-once attempt is unknown.
-pub(super) fn is_unknown(record: &LedgerRecord, close: &Close<'_>) -> bool {
-    let broken_off = close.started_at.is_some() && close.again_after_ms.is_none();
-    record.profile.conditions().at_most_once
-        && (close.outcome == AttemptOutcome::Lost
-            || close.outcome == AttemptOutcome::Interrupted && broken_off)
+/// S37, S134: whether an attempt was lost, or interrupted in the middle of its work.
+pub(super) fn is_broken_off(close: &Close<'_>) -> bool {
+    let was_working = close.started_at.is_some() && close.again_after_ms.is_none();
+    close.outcome == AttemptOutcome::Lost
+        || close.outcome == AttemptOutcome::Interrupted && was_working
 }
 
 /// S115: the exact delay that a failed attempt has chosen, which replaces the backoff.

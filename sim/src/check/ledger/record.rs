@@ -23,6 +23,8 @@ pub struct LedgerAttempt {
     pub outcome: Option<AttemptOutcome>,
     /// Its number within its run, from 1.
     pub(super) number: u16,
+    /// An earlier attempt of its run has an unknown outcome (S134).
+    pub(super) follows_unknown_outcome: bool,
     pub(super) stop: Option<StopReason>,
     /// The number of its committed journal writes.
     pub(super) writes: u64,

@@ -426,6 +426,7 @@ impl WorkerContract {
                     draining,
                     lease,
                     durable: self.config.durable,
+                    app: "".into(),
                 };
                 hold!("S93", *hello == owed, "a worker sends {hello:?} instead of {owed:?}");
                 taken.push(Action::Hello);

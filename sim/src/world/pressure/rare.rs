@@ -15,6 +15,7 @@ use dtask_core::state::MissedFires;
 
 use super::Rig;
 use super::rig::{STEP, hello, task};
+use crate::check::ledger::queue_matches;
 use crate::check::{Verdict, hold};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -29,6 +30,7 @@ pub(super) fn run(rng: &mut Rng) -> Verdict {
     many_lines(rng.range(110, 150))?;
     l21_cron_changes_have_a_budget()?;
     s43_only_invalid_workers_are_refused()?;
+    s135_apps_share_no_type_on_a_queue(rng)?;
     s90_stopping_leader_takes_no_work()
 }
 
@@ -133,6 +135,7 @@ fn s43_only_invalid_workers_are_refused() -> Verdict {
             Hello { name: text(1 - excess), ..valid() },
             Hello { name: text(limits::NAME_CHARS_MAX + excess), ..valid() },
             Hello { name: odd.into(), ..valid() },
+            Hello { app: text(limits::NAME_CHARS_MAX + excess), ..valid() },
             Hello { slots: limits::WORKER_SLOTS_MAX + excess as u32, ..valid() },
             Hello { lease: limits::LEASE_TTL_MIN - margin, ..valid() },
             Hello { lease: limits::LEASE_TTL_MAX + margin, ..valid() },
@@ -152,6 +155,45 @@ fn s43_only_invalid_workers_are_refused() -> Verdict {
                 rig.turn(STEP)?;
                 hold!("S43", rig.workers.is_empty(), "a session survives its second Hello");
             }
+        }
+    }
+    Ok(())
+}
+
+/// S135: a worker is refused exactly if a connected worker of another app serves one of its types
+/// on one of its queues.
+fn s135_apps_share_no_type_on_a_queue(rng: &mut Rng) -> Verdict {
+    const PATTERNS: [&str; 5] = ["a", "b", "n/a", "n/*", "m/*"];
+    const QUEUES: [&str; 6] = ["a", "b", "c", "n/a", "n/b", "m/a"];
+    let serves = |it: &Hello, queue: &str| {
+        it.queues.is_empty() || it.queues.iter().any(|own| queue_matches(own, queue))
+    };
+    let collide = |one: &Hello, other: &Hello| {
+        !(one.app.is_empty() || other.app.is_empty() || one.app == other.app)
+            && one.kinds.iter().any(|kind| other.kinds.contains(kind))
+            && QUEUES.iter().any(|queue| serves(one, queue) && serves(other, queue))
+    };
+    let (mut rig, mut connected) = (Rig::start(|_| {})?, Vec::new());
+    for number in 0..24 {
+        let mut some = |names: &[&str], one_in| -> Vec<Box<str>> {
+            names.iter().filter(|_| rng.chance(1, one_in)).map(|name| (*name).into()).collect()
+        };
+        let (kinds, queues) = (some(&["x", "y", "z"], 2), some(&PATTERNS, 4));
+        let app = ["", "shop", "blog"][rng.below(3) as usize].into();
+        let new = Hello { kinds, queues, app, ..hello(number, 1) };
+        let must_refuse = connected.iter().any(|(_, other)| collide(&new, other));
+        let session = rig.connect(new.clone());
+        let is_refused = rig.observe(2, STEP)?.iter().any(|effect| {
+            matches!(effect, Effect::ToWorker { frame: LeaderFrame::Refused { .. }, .. })
+        });
+        hold!(
+            "S135",
+            is_refused == must_refuse,
+            "refused {is_refused}: {new:?} after {connected:?}"
+        );
+        connected.extend((!is_refused).then_some((session, new)));
+        if connected.len() > 2 {
+            rig.disconnect(connected.remove(0).0);
         }
     }
     Ok(())

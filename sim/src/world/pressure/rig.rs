@@ -82,6 +82,7 @@ pub(in crate::world) fn hello(number: u64, slots: u32) -> Hello {
         draining: false,
         lease: LEASE_TTL_MIN,
         durable: false,
+        app: "".into(),
     }
 }
 
