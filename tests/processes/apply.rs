@@ -232,7 +232,11 @@ fn new_and_changed_schedules_are_described_on_stderr() -> Result<()> {
     let ends = "--ends-at 2081-12-31 --timezone Europe/Paris";
     let (out, error) = run(&cluster, &format!("submit --id daily --cron @daily {ends} x"), 0)?;
     ensure!(out == "daily\n" && error.contains("until 2081-12-31T23:59:59+01:00; next fire time"));
-    ensure!(stderr("submit --every 14d --timezone Europe/Paris x")?.contains("fixed duration"));
+    let (_, error) = run(&cluster, "submit --every 14d --timezone Europe/Paris x", 2)?;
+    ensure!(error.contains("counts elapsed time"), "{error}");
+    run(&cluster, &format!("submit --every 14d {ends} x"), 0)?;
+    let (_, error) = run(&cluster, "submit --unique u --key k --overlap buffer-latest x", 2)?;
+    ensure!(error.contains("keeps the first payload"), "{error}");
     ensure!(stderr("submit --timezone Europe/Paris x")?.contains("has no effect"));
     ensure!(stderr("submit --at 2020-01-05T09:00:00Z x")?.contains("is in the past"));
     ensure!(stderr("submit --cron @daily --timezone= x")?.contains("--timezone is empty"));

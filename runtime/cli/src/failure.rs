@@ -32,10 +32,6 @@ pub(crate) mod code {
     pub(crate) const SIGNAL: u8 = 128;
 }
 
-/// Why a response is `partial`.
-pub(crate) const HISTORY_INCOMPLETE: &str =
-    "the history database is unavailable, is behind or has rejected rows";
-
 /// The error of a failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -68,7 +64,8 @@ impl Failure {
 
     /// The cluster could not search all of its history, so an empty result would prove nothing.
     pub(crate) fn incomplete() -> Self {
-        Self::new(code::REFUSED, format!("the result is incomplete: {HISTORY_INCOMPLETE}"))
+        let why = "the history database is unavailable, is behind or has rejected rows";
+        Self::new(code::REFUSED, format!("the result is incomplete: {why}"))
             .hint("`dtask cluster doctor` shows the cause; repeat the command once it is fixed")
     }
 

@@ -154,7 +154,7 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
     if !is_server {
         process::log::start_for_invariants()?;
     }
-    match line.command {
+    let result = match line.command {
         Command::Serve(args) => args.run(to.credentials.clone()),
         Command::Work(args) => {
             args.check_user(socket::find_admin_access(&to.options, &file))?;
@@ -214,7 +214,8 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
         Command::Bench(args) => {
             with_client(to, async |client| args.run(&to.servers()?.0, client.config(), &out).await)
         }
-    }
+    };
+    result.and_then(|()| out.finish())
 }
 
 /// Whether the user set `--server`. clap reports a value from the configuration file as a default.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dtask_client::api::markers::Marker;
 use dtask_core::frame::Assignment;
 use dtask_core::time::Instant;
 use dtask_core::worker::HandlerExit;
@@ -92,6 +93,11 @@ impl Handlers {
     }
 
     pub(super) fn begin(&self, assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
+        if let Some(reference @ Marker::Reference { .. }) = Marker::of(&assignment.payload) {
+            events.discard();
+            // Another worker of the type may have the store.
+            return RunnerStart::Ended(HandlerExit::failure(reference.to_string(), true));
+        }
         match self.runners.get(&assignment.kind) {
             Some(runner) if assignment.journal.is_some() && !runner.is_durable() => {
                 events.discard();

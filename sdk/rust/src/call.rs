@@ -74,7 +74,7 @@ impl<R> Call<R> {
     ///
     /// Repeating a submission with the same id and delay keeps the first start time. In a batch,
     /// the repeat fails with `ID_CONFLICT`; use [`Call::at`] there.
-    /// If both are set, the delay takes precedence.
+    /// A call that has both fails with `FIELD_INVALID`.
     pub fn delay(mut self, span: Duration) -> Self {
         self.task.delay = Some(span);
         self

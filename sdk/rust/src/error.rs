@@ -138,7 +138,9 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self.reason() {
             "FIELD_INVALID" | "CRON_INVALID" | "TIMEZONE_UNKNOWN" | "JSON_INVALID"
-            | "PAYLOAD_TOO_LARGE" | "BATCH_TOO_LARGE" | "STEP_CYCLE" => ErrorKind::Invalid,
+            | "PAYLOAD_TOO_LARGE" | "BATCH_TOO_LARGE" | "STEP_CYCLE" | "RESULT_INEXACT" => {
+                ErrorKind::Invalid
+            }
             "NOT_FOUND" | "UPSTREAM_UNKNOWN" | "DELETED" => ErrorKind::NotFound,
             "ID_CONFLICT"
             | "IDEMPOTENCY_KEY_REUSED"
@@ -160,7 +162,7 @@ impl Error {
             "TASK_CANCELLED" => ErrorKind::TaskCancelled,
             "TASK_SKIPPED" => ErrorKind::TaskSkipped,
             "REJECTED" => ErrorKind::Rejected,
-            "SETUP" | "WRONG_PORT" => ErrorKind::Setup,
+            "SETUP" | "WRONG_PORT" | "STORE_NOT_CONFIGURED" => ErrorKind::Setup,
             _ => ErrorKind::Other,
         }
     }

@@ -5,6 +5,7 @@ mod finite;
 use std::io;
 
 use bytes::Bytes;
+use dtask_client::api::markers::Marker;
 use dtask_core::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -83,12 +84,15 @@ pub(crate) fn write(payload: &impl Serialize) -> Result<Bytes, Error> {
 /// Deserializes a payload, a result or a checkpoint. Empty data counts as `null`.
 pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(if json.is_empty() { b"null" } else { json })
+        .map_err(|error| Marker::of(json).map_or(error, serde::de::Error::custom))
 }
 
 /// Like [`read`], but text that is not JSON counts as a string, such as the output of a command.
 pub(crate) fn read_or_text<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     read(bytes).or_else(|error| match str::from_utf8(bytes) {
-        Ok(text) if read::<IgnoredAny>(bytes).is_err() => serde_json::from_value(text.into()),
+        Ok(text) if Marker::of(bytes).is_none() && read::<IgnoredAny>(bytes).is_err() => {
+            serde_json::from_value(text.into())
+        }
         _ => Err(error),
     })
 }
@@ -98,8 +102,10 @@ pub(crate) fn parse<T: DeserializeOwned>(
     json: &[u8],
     what: std::fmt::Arguments<'_>,
 ) -> Result<T, Error> {
-    read(json)
-        .map_err(|error| Error::new("JSON_INVALID", format!("cannot deserialize {what}: {error}")))
+    read(json).map_err(|error| {
+        let reason = Marker::of(json).map_or("JSON_INVALID", Marker::reason);
+        Error::new(reason, format!("cannot deserialize {what}: {error}"))
+    })
 }
 
 /// Refuses a value that no request can carry, with the reason that a node gives for smaller ones.

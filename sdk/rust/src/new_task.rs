@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_client::api::{ApiError, json};
+use dtask_client::api::{ApiError, combinations, json};
 use dtask_core::spec::task::defaults;
 use dtask_core::time::Timestamp;
 use dtask_core::worker::durable::ChildCall;
@@ -111,6 +111,7 @@ impl NewTask {
         self.check_conflicts()?;
         self.ensure_id();
         let mut spec: v1::TaskSpec = read_fields(self.fields)?;
+        combinations::check(&spec, "").map_err(Error::refused)?;
         spec.payload = self.payload?;
         spec.at = self.delay.map(|delay| (now + delay).as_micros()).or(spec.at);
         if let Some(workflow) = self.workflow {
@@ -137,8 +138,7 @@ impl NewTask {
         Err(Error::refused(ApiError::invalid(field, "is not an option of a child", hint)))
     }
 
-    /// Refuses the options that the SDK or the cluster would drop without an error, unless the
-    /// documentation says so.
+    /// Refuses the options that the SDK or the cluster would drop without an error.
     pub(crate) fn check_conflicts(&self) -> Result<(), Error> {
         let has = |field| self.option(field).is_some_and(|value| !value.is_null());
         let (field, detail, hint) =
@@ -146,6 +146,8 @@ impl NewTask {
                 ("cron_expr", "must not be empty", "use an expression such as `0 2 * * *`")
             } else if self.option("unique").is_some_and(|key| key == "") {
                 ("unique", "must not be empty", "use a key such as a path, or remove the option")
+            } else if has("at") && self.delay.is_some() {
+                ("at", "cannot be combined with a delay", "remove either `at` or `delay`")
             } else if has("payload") {
                 ("payload", "is not an option", "pass it to `Task::with`")
             } else if has("steps") && self.workflow.is_some() {

@@ -44,9 +44,9 @@ fn incomplete_results_do_not_look_empty() -> Result<()> {
         "task delete --status succeeded --yes",
     ];
     let others = [
-        ("task list --queue mail", 0, "live", true),
-        ("task list --status failed -o json", 0, "\"partial\": true", true),
-        ("task delete --queue mail --dry-run", 0, "at least 1 task (live)", true),
+        ("task list --queue mail", 4, "live", true),
+        ("task list --status failed -o json", 4, "\"partial\": true", true),
+        ("task delete --queue mail --dry-run", 4, "at least 1 task (live)", true),
         // Unfinished tasks are all in memory, so these results are complete.
         ("task list --status running", 0, "STATUS", false),
         ("export --all", 0, "id: live", false),

@@ -175,12 +175,12 @@ pub(crate) async fn run(
         ));
     }
     report::check_refusals(&done)?;
-    if done.partial && out.is_table() {
+    if done.partial {
         let failure = Failure::incomplete();
         let message = format!("more tasks may match, because {}", failure.message);
         return Err(Failure { message, ..failure });
     }
-    out.check_complete(done.partial, false)
+    Ok(())
 }
 
 /// Sends the dry run.

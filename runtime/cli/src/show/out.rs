@@ -1,6 +1,7 @@
 //! Writes command output as a table, JSON or YAML, and notes to standard error.
 
 use std::io::{self, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use clap::ValueEnum;
@@ -8,7 +9,7 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, ContentArrangement, Table};
 use serde::Serialize;
 
-use crate::failure::{Failure, HISTORY_INCOMPLETE};
+use crate::failure::Failure;
 
 /// The output format that `-o` selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -22,14 +23,16 @@ pub(crate) enum Format {
 }
 
 /// Prints results to standard output in the selected format.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Printer {
     format: Format,
+    /// A `partial` response was shown.
+    is_incomplete: AtomicBool,
 }
 
 impl Printer {
     pub(crate) const fn new(format: Format) -> Self {
-        Self { format }
+        Self { format, is_incomplete: AtomicBool::new(false) }
     }
 
     /// Prints a value, using `table` for the table format and serde for the others.
@@ -46,16 +49,19 @@ impl Printer {
         }
     }
 
-    /// Warns of a `partial` response before it is shown. Fails instead if it would be shown as an
-    /// empty table, which says that nothing matches. JSON and YAML have the field `partial`.
+    /// Makes the command fail if a response is `partial`. Its rows are shown first, because live tasks
+    /// matter during an outage. An empty table is not shown, because it says that nothing matches.
     pub(crate) fn check_complete(&self, partial: bool, is_empty: bool) -> Result<(), Failure> {
         if partial && is_empty && self.is_table() {
             return Err(Failure::incomplete());
         }
-        if partial {
-            note(&format!("warning: the result is incomplete: {HISTORY_INCOMPLETE}"));
-        }
+        self.is_incomplete.fetch_or(partial, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Ends a command that has otherwise succeeded.
+    pub(crate) fn finish(self) -> Result<(), Failure> {
+        if self.is_incomplete.into_inner() { Err(Failure::incomplete()) } else { Ok(()) }
     }
 
     pub(crate) fn is_table(&self) -> bool {

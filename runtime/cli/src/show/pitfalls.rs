@@ -109,15 +109,8 @@ pub(crate) fn fixed_offset(timezone: &str) -> Option<String> {
 /// A note on a `timezone` that does not affect when the task fires.
 pub(crate) fn ignored_zone(spec: &v1::TaskSpec) -> Option<String> {
     let name = &spec.timezone;
-    if name.is_empty() || !spec.cron_expr.is_empty() {
+    if name.is_empty() || !spec.cron_expr.is_empty() || spec.every.is_some() {
         return None;
-    }
-    if spec.every.is_some() {
-        return Some(format!(
-            "`every` is a fixed duration and ignores the timezone {name}, so the local time of its \
-             runs shifts with daylight saving time. For a fixed local time, use `cron_expr` \
-             (--cron), such as \"0 9 * * MON\" for weekly or \"0 9 * * MON#1,MON#3\" for twice a month"
-        ));
     }
     spec.at.is_none().then(|| {
         format!("the timezone {name} has no effect, because the task has no `cron_expr` or `at`")

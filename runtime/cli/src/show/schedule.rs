@@ -215,9 +215,6 @@ mod tests {
     #[test]
     fn ignored_timezone_gets_a_note() {
         let zone = r#""timezone":"Europe/Paris""#;
-        let every =
-            announced(&format!(r#""every":"14d","starts_at":"2031-03-17T08:00:00Z",{zone}"#));
-        assert!(every[1].contains("ignores the timezone Europe/Paris"), "{every:?}");
         assert!(announced(zone)[0].contains("has no effect"));
     }
 

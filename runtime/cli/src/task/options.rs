@@ -264,7 +264,9 @@ impl SpecOptions {
         if let Some(expr) = &when.cron {
             cron::syntax::check(expr)?;
         }
-        Ok(v1::TaskSpec {
+        // With `--every`, the zone may be meant for these times alone.
+        let is_zone_used_up = when.every.is_some() && (starts_at.is_some() || ends_at.is_some());
+        let spec = v1::TaskSpec {
             name: self.name.clone().unwrap_or_default(),
             queue: self.queue.clone().unwrap_or_default(),
             priority: number("priority", self.priority.as_deref(), limits::PRIORITY_MAX.into())?,
@@ -281,7 +283,7 @@ impl SpecOptions {
                 number("pause_after_failures", text, u32::MAX)?
             },
             cron_expr: when.cron.clone().unwrap_or_default(),
-            timezone: when.timezone.clone().unwrap_or_default(),
+            timezone: zone.filter(|_| !is_zone_used_up).unwrap_or_default().to_owned(),
             dst_gap: enum_value::<v1::DstGap>("dst_gap", when.dst_gap.as_ref())?,
             dst_fold: enum_value::<v1::DstFold>("dst_fold", when.dst_fold.as_ref())?,
             misfire: enum_value::<v1::Misfire>("misfire", when.misfire.as_ref())?,
@@ -305,7 +307,9 @@ impl SpecOptions {
                 .map(|tag| convert::spec::tag("tag", tag))
                 .collect::<Result<_, _>>()?,
             ..when.calendar.add_to(self.policies.spec()?)?
-        })
+        };
+        dtask_client::api::combinations::check(&spec, "")?;
+        Ok(spec)
     }
 
     /// The fields given as an empty string, as in `--owner ''`, which an update resets.

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dtask_client::api::markers::Marker;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::shell_quote;
 use dtask_core::stored_text::COMPENSATION_FAILED;
@@ -136,13 +137,16 @@ impl WaitOutcome {
         // Printing nothing would look like a result without output.
         let is_missing =
             execution.is_none() && page.partial && self.status() == TaskStatus::Succeeded;
-        if is_missing && out.is_table() {
+        if is_missing {
             let failure = Failure::incomplete();
             let message = format!("task {} succeeded, but {}", self.task.id, failure.message);
             return Err(Failure { message, ..failure }
                 .hint("read its output with `dtask task logs` once the database is back"));
         }
-        out.check_complete(is_missing, false)?;
+        if let Some(marker) = execution.as_ref().and_then(|it| Marker::of(&it.output)) {
+            let message = format!("cannot read the result of task {}: {marker}", self.task.id);
+            return Err(Failure::new(code::REFUSED, message));
+        }
         match (&execution, out.is_table()) {
             (Some(execution), true) => show_output(&execution.output)?,
             (Some(execution), false) => out.show(execution, tables::execution)?,

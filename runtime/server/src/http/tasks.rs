@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::header::{ALLOW, ETAG, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use dtask_client::api::{ApiError, Reason, json};
+use dtask_client::api::{ApiError, Reason, combinations, json};
 use dtask_core::limits;
 use dtask_proto::json::names;
 use dtask_proto::v1;
@@ -147,6 +147,9 @@ async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> Ht
 
 async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> HttpResult {
     let mut request: v1::SubmitTasksRequest = input::message(body, BATCH).await?;
+    for (index, task) in request.tasks.iter().enumerate() {
+        combinations::check(task, format_args!("tasks[{index}]."))?;
+    }
     super::trace::inherit(headers, &mut request.tasks);
     let idempotency = IdempotencyHeaders::read(headers, REQUEST_ID_OF_BATCH_MAX)?;
     idempotency.apply(&mut request.request_id, &mut request.retry);

@@ -14,6 +14,7 @@ mod process;
 mod register;
 mod secrets;
 mod settings;
+mod upstreams;
 pub mod watchdog;
 
 pub use durable::{fuzzing as flow_fuzzing, wire as flow_wire};

@@ -197,7 +197,8 @@ impl ProcessSpec {
         kill: impl FnOnce(),
     ) -> HandlerExit {
         let stem = self.watchdog.as_ref().map_or_else(random_stem, |it| it.stem().to_owned());
-        let (folder, files) = match AttemptDir::create(&stem, &self.upstreams, &self.saved) {
+        let upstreams = super::upstreams::without_markers(&self.upstreams);
+        let (folder, files) = match AttemptDir::create(&stem, &upstreams, &self.saved) {
             Ok(made) => made,
             Err(error) => {
                 let text = format!(

@@ -61,6 +61,8 @@ impl Client {
     /// # Errors
     /// - `TASK_FAILED`, `TASK_CANCELLED` or `TASK_SKIPPED` if the run did not succeed.
     /// - `JSON_INVALID` if the result cannot be deserialized as an `R`.
+    /// - `STORE_NOT_CONFIGURED` or `RESULT_INEXACT` if a Python or TypeScript handler has put its
+    ///   result in a store, or could not store it exactly.
     /// - `NOT_FOUND` if the task does not exist.
     /// - `HISTORY_UNAVAILABLE` if the result cannot be read from the history database.
     pub async fn result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
@@ -68,15 +70,17 @@ impl Client {
     }
 
     /// Like [`Client::result`], but returns a result that is not a string as its text. Use it for
-    /// the output of a command, in which `1.10` is not a number. Invalid UTF-8 is replaced.
+    /// the output of a command, in which `1.10` is not a number.
     ///
     /// # Errors
-    /// The same as for [`Client::result`], except `JSON_INVALID`.
+    /// The same as for [`Client::result`], but `JSON_INVALID` only if the result is not UTF-8.
     pub async fn result_text(&self, id: &str) -> Result<String, Error> {
         let stored = self.raw_result(id).await?;
         // A worker stores output that is not JSON as a JSON string.
-        Ok(serde_json::from_slice(&stored)
-            .unwrap_or_else(|_| String::from_utf8_lossy(&stored).into_owned()))
+        parse(&stored, format_args!("the result of task {id}")).or_else(|error| {
+            let is_text = error.reason() == "JSON_INVALID";
+            str::from_utf8(&stored).ok().filter(|_| is_text).map(str::to_owned).ok_or(error)
+        })
     }
 
     async fn raw_result(&self, id: &str) -> Result<Bytes, Error> {

@@ -6,14 +6,17 @@ use std::time::Duration;
 
 use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
+use dtask_core::namespace;
+use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use prost::Message as _;
 use serde::de::DeserializeOwned;
 use tonic::Response;
 
+use crate::middleware::attempt::ATTEMPT;
 use crate::middleware::{NewTask, NextSubmit, Submission};
 use crate::submit_stream::push::{Push, PushSender};
-use crate::{Accepted, Call, Client, Error, Progress, json, schedule, warnings};
+use crate::{Accepted, Call, Client, Context, Error, Progress, json, schedule, warnings};
 
 /// Limits of one request of a batch. They leave a margin below the cluster's limits.
 const REQUEST_TASKS_MAX: usize = 5_000;
@@ -38,7 +41,8 @@ impl Client {
     /// - `FIELD_INVALID` if an option is unknown or has an invalid value.
     /// - `JSON_INVALID` if the payload cannot be serialized, or `PAYLOAD_TOO_LARGE` if it exceeds 1
     ///   MiB.
-    /// - `ID_CONFLICT` if a task with the same id but a different payload or options exists.
+    /// - `ID_CONFLICT` if a task with the same id but a different payload or options exists, or if
+    ///   a handler submits its own task's id or unique key.
     pub async fn submit<R>(&self, call: Call<R>) -> Result<Submitted<R>, Error> {
         let mut submission = Submission::new(vec![self.with_hooks(call.task)], false);
         let (sender, push) = Push::new();
@@ -85,7 +89,7 @@ impl Client {
             return Err(Error::refused(ApiError::invalid("id", detail, "remove it from the call")));
         }
         let task = self.with_hooks(call.id(id).task);
-        let spec = task.clone().into_spec(self.now())?;
+        let spec = self.spec(task.clone(), self.now())?;
         if spec.cron_expr.is_empty() && spec.every.is_none() {
             let remedy = "a schedule requires cron() or every(); use submit() for a one-off task";
             return Err(Error::new("FIELD_INVALID", remedy));
@@ -95,6 +99,24 @@ impl Client {
             return backend.schedule(task, self);
         }
         schedule::declare(self, spec).await
+    }
+
+    /// Refuses an id that would move its task to a namespace that nothing else names.
+    pub(crate) fn spec(&self, task: NewTask, now: Timestamp) -> Result<v1::TaskSpec, Error> {
+        let spec = task.into_spec(now)?;
+        let space = namespace::of(&spec.id);
+        // An id with `@` is a step's idempotency key, whose slashes select nothing.
+        let selects = !space.is_empty() && !spec.id.contains('@');
+        if selects && !self.cluster.config().has_namespace() && namespace::of(&spec.queue) != space
+        {
+            let detail = format!(
+                "{:?} would put the task and its queue in the namespace {space:?}",
+                spec.id
+            );
+            let hint = "use another character than `/`, or give the client that namespace";
+            return Err(Error::refused(ApiError::invalid("id", detail, hint)));
+        }
+        Ok(spec)
     }
 
     /// Gives a task the client's default hooks, unless it has its own.
@@ -107,7 +129,7 @@ impl Client {
 
     /// Returns exactly one acknowledgement for each task.
     async fn through_middleware(&self, submission: Submission) -> Result<Vec<Accepted>, Error> {
-        let expected = submission.tasks().len();
+        let (expected, is_batch) = (submission.tasks().len(), submission.is_batch());
         let accepted = NextSubmit::first(self.clone()).run(submission).await?;
         if accepted.len() != expected {
             return Err(Error::setup(format!(
@@ -116,8 +138,8 @@ impl Client {
                 accepted.len()
             )));
         }
-        accepted.iter().for_each(warnings::check_accepted);
-        Ok(accepted)
+        let results = accepted.into_iter().map(unless_own_task);
+        if is_batch { all_accepted(results.collect()) } else { results.collect() }
     }
 
     /// Sends a submission that has passed all middleware.
@@ -131,7 +153,7 @@ impl Client {
         let delay = submission.tasks.first().and_then(|task| task.delay);
         let specs = submission.tasks.into_iter().enumerate();
         let specs = specs.map(|(index, task)| {
-            task.into_spec(now).map_err(|it| if is_batch { in_batch(index, it) } else { it })
+            self.spec(task, now).map_err(|it| if is_batch { in_batch(index, it) } else { it })
         });
         let mut specs = specs.collect::<Result<Vec<_>, _>>()?;
         if !is_batch && let Some(spec) = specs.pop() {
@@ -160,7 +182,6 @@ impl Client {
         push: Option<PushSender>,
     ) -> Result<v1::SubmitTaskResponse, Error> {
         json::check_size(spec.encoded_len())?;
-        warnings::check_spec(&spec, self.cluster.config().has_namespace());
         let delay = delay.map(|span| i64::try_from(span.as_millis()).unwrap_or(i64::MAX));
         let first_try = Mutex::new(push.filter(|_| delay.is_none()));
         let created = self.call(ResendPolicy::SameId, async |mut to| {
@@ -187,8 +208,6 @@ impl Client {
         {
             return Ok(vec![Err(error)]);
         }
-        let has_namespace = self.cluster.config().has_namespace();
-        tasks.iter().for_each(|spec| warnings::check_spec(spec, has_namespace));
         let response = self.call(ResendPolicy::SameId, async |mut to| {
             let (tasks, retry) = (tasks.clone(), to.is_resend);
             let request = v1::SubmitTasksRequest { tasks, retry, ..Default::default() };
@@ -263,6 +282,23 @@ impl<R> Submitted<R> {
         }
         self.client.result(self.id()).await
     }
+}
+
+/// Fails if a handler's submit has created nothing because it named the handler's own task.
+fn unless_own_task(task: Accepted) -> Result<Accepted, Error> {
+    let is_own = |attempt: &Context| {
+        let own = attempt.task_id();
+        [own, namespace::local_name(namespace::of(own), own)].contains(&&*task.id)
+    };
+    if task.created || !ATTEMPT.try_with(is_own).unwrap_or(false) {
+        return Ok(task);
+    }
+    let message = format!(
+        "task {:?} submitted a task with its own id or unique key, so nothing was created; use \
+         another key, or return `Failure::again_after`",
+        task.id
+    );
+    Err(Error::new("ID_CONFLICT", message))
 }
 
 /// Fails with the first error of a batch, which then carries all of its results.

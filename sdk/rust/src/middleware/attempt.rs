@@ -15,6 +15,11 @@ use serde::de::DeserializeOwned;
 use crate::json::{read, to_vec};
 use crate::{Context, Failure};
 
+tokio::task_local! {
+    /// The attempt whose handler is being polled.
+    pub(crate) static ATTEMPT: Context;
+}
+
 /// The result of a handler, as JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Output {
@@ -85,9 +90,7 @@ impl ErasedHandler {
                 let payload = read(context.payload()).map_err(|error| {
                     json_failure(TaskError::retry, "deserialize the payload", &error)
                 })?;
-                let result = crate::warnings::ATTEMPT
-                    .scope(context.clone(), function(payload, context))
-                    .await?;
+                let result = ATTEMPT.scope(context.clone(), function(payload, context)).await?;
                 Output::new(&result)
             })
         }))

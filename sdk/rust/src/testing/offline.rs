@@ -137,7 +137,7 @@ impl Backend {
     }
 
     fn accept(&self, given: NewTask, client: &Client) -> Result<(Accepted, Option<Run>), Error> {
-        let spec = given.clone().into_spec(client.now())?;
+        let spec = client.spec(given.clone(), client.now())?;
         let task = convert::spec::new_task(spec.clone(), String::new).map_err(Error::refused)?;
         let (id, mut state) = (task.id.to_string(), self.state());
         if let Some(id) = state.existing(&task)? {

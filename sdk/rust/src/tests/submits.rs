@@ -1,4 +1,4 @@
-//! Submits that get a warning, wait for a unique key or are too large to send.
+//! Submits that are refused, wait for a unique key or are too large to send.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -7,35 +7,38 @@ use tokio::sync::Notify;
 
 use super::NEW_YEAR;
 use crate::testing::Scheduler;
-use crate::warnings::{GIVEN, Warning};
 use crate::{Client, Context, Error, Task, Worker};
 
 #[tokio::test]
-async fn only_surprising_submits_get_a_warning() -> Result<(), Error> {
-    const CHAIN: Task<bool> = Task::new("chain");
+async fn contradictory_options_are_refused() -> Result<(), Error> {
+    const MAIL: Task<()> = Task::new("mail");
+    let kit = Scheduler::start(NEW_YEAR, Worker::new().handle(MAIL, async |(), _| Ok(()))).await?;
+    let (client, mail) = (kit.client(), || MAIL.with(()));
+    let debounced = || mail().option("key", "k").option("overlap", "buffer_latest");
+    client.submit_many([mail().id("shop/1").queue("shop/mail"), debounced()]).await?;
+    for (call, field) in [
+        (mail().id("invoice/42").queue("mail"), "id"),
+        (debounced().unique("other"), "unique"),
+        (mail().option("at", "2030-01-01T00:00:00Z").delay(Duration::ZERO), "at"),
+        (mail().every(super::HOUR).option("timezone", "Europe/Paris"), "timezone"),
+    ] {
+        let error = client.submit(call).await.expect_err(field);
+        assert_eq!((error.reason(), &*error.fields()[0].field), ("FIELD_INVALID", field));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn handler_that_submits_its_own_key_gets_an_error() -> Result<(), Error> {
+    const CHAIN: Task<(), String> = Task::new("chain");
     static CLIENT: OnceLock<Client> = OnceLock::new();
-    let worker = Worker::new().handle(CHAIN, async |continues, _| {
-        if continues {
-            CLIENT.wait().submit(CHAIN.with(false).unique("key")).await?;
-        }
-        Ok(())
+    let worker = Worker::new().handle(CHAIN, async |(), _| {
+        let successor = CLIENT.wait().submit(CHAIN.with(()).unique("key")).await;
+        Ok(successor.map_or_else(|error| error.reason().to_owned(), |_| "accepted".to_owned()))
     });
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
     let client = CLIENT.get_or_init(|| kit.client().clone());
-    let given = || {
-        let all = GIVEN.lock().expect("no test panics with it");
-        Vec::from_iter(all.iter().filter(|it| it.1 == "chain").map(|it| it.0))
-    };
-    let debounced = || CHAIN.with(false).option("key", "k").option("overlap", "buffer_latest");
-    client.submit_many([CHAIN.with(false).id("shop/1").queue("shop/mail"), debounced()]).await?;
-    assert_eq!(given(), []);
-    client.submit(CHAIN.with(false).id("invoice/42").queue("mail")).await?;
-    client.submit_many([debounced().unique("other")]).await?;
-    client.submit(CHAIN.with(true).unique("key")).await?.result().await?;
-    assert_eq!(
-        given(),
-        [Warning::IdSelectsNamespace, Warning::UniqueHidesDebounce, Warning::OwnSuccessor]
-    );
+    assert_eq!(client.submit(CHAIN.with(()).unique("key")).await?.result().await?, "ID_CONFLICT");
     Ok(())
 }
 
@@ -88,14 +91,24 @@ async fn text_of_a_result_keeps_its_digits_and_has_no_quotes() -> Result<(), Err
 }
 
 #[test]
-fn only_a_cut_or_binary_result_gets_a_warning() {
-    for (task_type, bytes, warns) in
+fn only_a_command_result_of_the_largest_size_counts_as_cut() {
+    for (task_type, bytes, is_cut) in
         [("other", 65_535, false), ("exec", 65_534, false), ("exec", 65_535, true)]
     {
-        crate::warnings::check_result(task_type, format!("{:?}", "\n".repeat(bytes)).as_bytes());
-        let given = GIVEN.lock().expect("no test panics with it").clone();
-        assert_eq!(given.iter().any(|it| it.0 == Warning::OutputCut), warns);
+        let stored = format!("{:?}", "\n".repeat(bytes));
+        assert_eq!(crate::warnings::is_cut(task_type, stored.as_bytes()), is_cut);
     }
-    crate::warnings::check_result("latin", b"caf\xe9");
-    assert!(GIVEN.lock().expect("no panic").contains(&(Warning::NotText, "latin".into())));
+}
+
+#[test]
+fn marker_is_never_read_as_a_value() {
+    let reference = format!("dtask-blob:sha256:{}:70000", "0".repeat(64));
+    for (stored, reason) in
+        [(&*reference, "STORE_NOT_CONFIGURED"), ("dtask-inexact:a is a set\n[]", "RESULT_INEXACT")]
+    {
+        let parsed = crate::json::parse::<String>(stored.as_bytes(), format_args!("it"));
+        assert_eq!(parsed.expect_err(reason).reason(), reason);
+        let as_text = crate::json::read_or_text::<String>(stored.as_bytes());
+        assert!(as_text.is_err_and(|error| error.to_string().starts_with(reason)));
+    }
 }

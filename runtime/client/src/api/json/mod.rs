@@ -29,6 +29,7 @@ pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, ApiError> {
             ));
         }
     }
+    super::combinations::check(&task, "")?;
     Ok(task)
 }
 

@@ -7,7 +7,7 @@ pub(super) mod children;
 pub mod fuzzing;
 mod halt;
 mod inputs;
-mod output;
+pub(super) mod output;
 mod socket;
 pub mod wire;
 

@@ -1,6 +1,7 @@
 //! Converts between journal entries and what scripts have: output, errors and exit codes.
 
 use bytes::Bytes;
+use dtask_client::api::markers::Marker;
 use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, child_failure, escape_name};
 use serde::de::IgnoredAny;
 
@@ -27,7 +28,7 @@ pub(super) struct CallFailure {
 pub(super) fn failure(entry: &JournalEntry) -> Option<CallFailure> {
     let JournalEntry { name, kind, state, value, .. } = entry;
     let (code, error) = match (state, kind) {
-        (EntryState::Succeeded, _) => return None,
+        (EntryState::Succeeded, _) => (CHILD_FAILED, unreadable(entry)?),
         (EntryState::TimedOut, EntryKind::Event) => {
             (TIMED_OUT, format!("the wait for event `{name}` timed out"))
         }
@@ -46,6 +47,13 @@ pub(super) fn failure(entry: &JournalEntry) -> Option<CallFailure> {
         }
     };
     Some(CallFailure { code, error })
+}
+
+/// The error if an SDK has given a child or an event a value that is only a [`Marker`].
+pub(in crate::builtin) fn unreadable(entry: &JournalEntry) -> Option<String> {
+    let is_foreign = matches!(entry.kind, EntryKind::Event | EntryKind::Child);
+    let marker = Marker::of(&entry.value).filter(|_| is_foreign)?;
+    Some(format!("cannot read `{}`: {marker}", entry.name))
 }
 
 /// The value of a step that has failed with this exit code and last line of stderr.

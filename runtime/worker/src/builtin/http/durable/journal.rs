@@ -10,6 +10,7 @@ use dtask_core::spec::role::root_of;
 use serde::Serialize;
 
 use super::{Journal, names};
+use crate::builtin::durable::output::unreadable;
 
 #[derive(Default, Serialize)]
 pub(super) struct Outcome {
@@ -81,13 +82,16 @@ fn map(journal: &Journal, marker: &JournalEntry) -> Option<Outcome> {
         item.filter(|it| !matches!(it.state, EntryState::Pending | EntryState::Reset))
     };
     let items: Vec<_> = (0..count).map(item).collect::<Option<_>>()?;
-    Some(match items.iter().find(|it| it.state != EntryState::Succeeded) {
-        Some(first) => single(first),
-        None => {
-            let values = items.iter().map(|it| Value::One(it.value.clone())).collect();
-            Outcome { value: Some(Value::List(values)), ..only("succeeded") }
-        }
-    })
+    Some(
+        match items.iter().find(|it| it.state != EntryState::Succeeded || unreadable(it).is_some())
+        {
+            Some(first) => single(first),
+            None => {
+                let values = items.iter().map(|it| Value::One(it.value.clone())).collect();
+                Outcome { value: Some(Value::List(values)), ..only("succeeded") }
+            }
+        },
+    )
 }
 
 fn single(entry: &JournalEntry) -> Outcome {
@@ -96,6 +100,9 @@ fn single(entry: &JournalEntry) -> Outcome {
         _ => Some(String::from_utf8_lossy(&entry.value).into_owned()),
     };
     match entry.state {
+        EntryState::Succeeded if unreadable(entry).is_some() => {
+            Outcome { error: unreadable(entry), ..only("failed") }
+        }
         EntryState::Succeeded => {
             let is_internal = matches!(entry.kind, EntryKind::Undo | EntryKind::Change);
             let value = if is_internal { Bytes::new() } else { entry.value.clone() };
