@@ -234,7 +234,11 @@ fn new_and_changed_schedules_are_described_on_stderr() -> Result<()> {
     ensure!(out == "daily\n" && error.contains("until 2081-12-31T23:59:59+01:00; next fire time"));
     let (_, error) = run(&cluster, "submit --every 14d --timezone Europe/Paris x", 2)?;
     ensure!(error.contains("counts elapsed time"), "{error}");
-    run(&cluster, &format!("submit --every 14d {ends} x"), 0)?;
+    run(&cluster, &format!("submit --id fortnight --every 14d {ends} x"), 0)?;
+    run(&cluster, &format!("task update fortnight {}", ends.replace("81", "82")), 0)?;
+    run(&cluster, "task update fortnight --timezone Europe/Paris", 2)?;
+    write("id: hourly\ntype: x\nevery: 1h\ntimezone: Europe/Paris\nends_at: 2081-12-31\n")?;
+    run(&cluster, "apply -f task.yaml", 0)?;
     let (_, error) = run(&cluster, "submit --unique u --key k --overlap buffer-latest x", 2)?;
     ensure!(error.contains("keeps the first payload"), "{error}");
     ensure!(stderr("submit --timezone Europe/Paris x")?.contains("has no effect"));

@@ -94,22 +94,15 @@ fn contains(sorted: &[Box<str>], name: &str) -> bool {
 }
 
 impl WorkerGroups {
-    /// Why a worker must be refused because it would run the tasks of another application.
-    /// Upholds S135.
-    pub fn conflict(&self, offer: &Capabilities) -> Option<Box<str>> {
-        if offer.app.is_empty() || self.by_capabilities.contains_key(offer) {
-            return None;
-        }
-        let others = self.by_capabilities.keys();
-        let mut others = others.filter(|other| !other.app.is_empty() && other.app != offer.app);
-        let (other, kind) = others.find_map(|it| Some((&it.app, offer.shared_kind(it)?)))?;
-        let reason = alloc::format!(
-            "the apps {:?} and {other:?} both serve the task type {kind:?} on the same queue, so \
-             each would run the other's tasks; give the apps their own queues or namespaces, or \
-             rename the type in one of them",
-            offer.app
-        );
-        Some(reason.into())
+    /// The groups of other applications that share a type and a queue with `offer`, each with that
+    /// type.
+    pub fn rivals<'a>(
+        &'a self,
+        offer: &'a Capabilities,
+    ) -> impl Iterator<Item = (WorkerGroupId, &'a str)> {
+        let is_other = |it: &str| !offer.app.is_empty() && !it.is_empty() && *it != *offer.app;
+        let others = self.by_capabilities.iter().filter(move |(other, _)| is_other(&other.app));
+        others.filter_map(|(other, id)| Some((WorkerGroupId(*id), offer.shared_kind(other)?)))
     }
 
     pub fn join(&mut self, offer: Capabilities) -> WorkerGroupId {

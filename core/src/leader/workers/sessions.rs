@@ -111,7 +111,7 @@ impl Sessions {
         out: &mut Outbox<Effect>,
     ) -> bool {
         let offer = Capabilities::of(&hello);
-        if let Some(reason) = refusal_reason(&hello).or_else(|| self.groups.conflict(&offer)) {
+        if let Some(reason) = refusal_reason(&hello).or_else(|| self.app_conflict(&hello, &offer)) {
             out.push(Effect::ToWorker { session: id, frame: LeaderFrame::Refused { reason } });
             out.push(Effect::CloseSession { session: id });
             return false;
@@ -151,6 +151,25 @@ impl Sessions {
         };
         self.sessions.insert(id, session);
         true
+    }
+
+    /// Why a worker must be refused because it would run the tasks of another application. A
+    /// draining worker takes no tasks, so a deploy can rename its application. Upholds S135.
+    fn app_conflict(&self, hello: &Hello, offer: &Capabilities) -> Option<Box<str>> {
+        if hello.draining || hello.app.is_empty() {
+            return None;
+        }
+        let (other, kind) = self.groups.rivals(offer).find_map(|(group, kind)| {
+            let mut members = self.sessions.values().filter(|it| it.group == group);
+            Some((&members.find(|it| !it.hello.draining)?.hello.app, kind))
+        })?;
+        let reason = alloc::format!(
+            "the apps {:?} and {other:?} both serve the task type {kind:?} on the same queue, so \
+             each would run the other's tasks; give the apps their own queues or namespaces, or \
+             rename the type in one of them",
+            hello.app
+        );
+        Some(reason.into())
     }
 
     /// Removes a session whose connection has closed. Its leases run on until they expire.

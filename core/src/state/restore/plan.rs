@@ -53,7 +53,7 @@ pub(super) struct UnfinishedRun {
     pub(super) failures: u16,
     /// The attempts that count against `lost_retries`.
     pub(super) lost: u16,
-    /// An attempt has ended, and no row shows that it reported a failure.
+    /// An attempt has ended, and no row shows that it reported a failure or never started.
     pub(super) has_unknown_outcome: bool,
     /// The time until which the run waits.
     pub(super) until: Option<Timestamp>,
@@ -309,7 +309,10 @@ impl UnfinishedRun {
         let is_durable = task.profile.conditions().needs.durable;
         let UsedRetries { failures, lost } = UsedRetries::of(task, view, attempts);
         let open = own().find(|it| running && it.attempt == view.attempts && it.outcome.is_none());
-        let failed = own().filter(|it| it.outcome == Some(AttemptOutcome::Failed)).count();
+        let known = own().filter(|it| {
+            it.outcome == Some(AttemptOutcome::Failed)
+                || it.outcome == Some(AttemptOutcome::Interrupted) && it.started_at.is_none()
+        });
         let waits = view.status == TaskStatus::Waiting && task.status == TaskStatus::Waiting;
         // Only its journal holds a suspended run, so that an event can end the wait early.
         let wait = task.wait.as_ref().filter(|it| {
@@ -346,7 +349,7 @@ impl UnfinishedRun {
             view: view.clone(),
             failures,
             lost,
-            has_unknown_outcome: !is_durable && failed < ended_attempts(view).into(),
+            has_unknown_outcome: !is_durable && known.count() < ended_attempts(view).into(),
             until: wait.and_then(|wait| wait.until),
             open: open.cloned().map(Box::new),
             concurrent: held.is_some_and(|run| run.body.run_head().concurrent),

@@ -131,7 +131,11 @@ pub(crate) async fn run(
             return out.show(&seen, |seen| report::preview(act, seen, tense));
         }
         if !by_id || seen.schedule_count != Some(0) {
-            out.check_complete(seen.partial, false)?;
+            if seen.partial {
+                out::note(
+                    "note: the preview is incomplete, because history is unavailable or behind",
+                );
+            }
             out::note(&report::preview(act, &seen, "to be"));
         }
         request.as_of = Some(seen.as_of).filter(|_| !by_id);

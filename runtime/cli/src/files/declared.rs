@@ -126,6 +126,7 @@ impl Members {
     /// Rewrites each time in UTC, reading one without an offset in the task's `timezone`.
     fn resolve_local_times(&mut self) -> Result<(), ApiError> {
         let zone = self.parsed::<String>("timezone").filter(|zone| !zone.is_empty());
+        let mut is_zone_needed = false;
         for (name, value) in &mut self.0 {
             let parse = match &**name {
                 "ends_at" => parse_end_time,
@@ -135,6 +136,11 @@ impl Members {
             let Ok(text) = serde_json::from_str::<String>(value.get()) else { continue };
             let time = parse(name, &text, zone.as_deref()).map_err(|it| invalid_fields(&[it]))?;
             *value = to_raw_value(&moment::format(time.as_micros())).map_err(unencodable)?;
+            is_zone_needed |= parse(name, &text, None).is_err();
+        }
+        // An interval has no zone, so it has now served its purpose.
+        if is_zone_needed && self.parsed::<String>("every").is_some() {
+            self.0.retain(|(name, _)| name != "timezone");
         }
         Ok(())
     }

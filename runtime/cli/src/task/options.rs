@@ -264,8 +264,7 @@ impl SpecOptions {
         if let Some(expr) = &when.cron {
             cron::syntax::check(expr)?;
         }
-        // With `--every`, the zone may be meant for these times alone.
-        let is_zone_used_up = when.every.is_some() && (starts_at.is_some() || ends_at.is_some());
+        let is_zone_used_up = when.every.is_some() && self.has_local_time();
         let spec = v1::TaskSpec {
             name: self.name.clone().unwrap_or_default(),
             queue: self.queue.clone().unwrap_or_default(),
@@ -310,6 +309,13 @@ impl SpecOptions {
         };
         dtask_client::api::combinations::check(&spec, "")?;
         Ok(spec)
+    }
+
+    /// Whether `--timezone` is needed to read the start or end of a schedule. That is its only use
+    /// with an interval.
+    pub(super) fn has_local_time(&self) -> bool {
+        let times = [&self.schedule.starts_at, &self.schedule.ends_at];
+        times.into_iter().flatten().any(|text| parse_time("", text, None).is_err())
     }
 
     /// The fields given as an empty string, as in `--owner ''`, which an update resets.

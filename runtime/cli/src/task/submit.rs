@@ -181,7 +181,11 @@ impl SubmitArgs {
         text.extend(fields::of_spec(&self.options.what.spec(crate::now())?)?);
         let id = self.options.id.clone().or(Some(read.id).filter(|id| !id.is_empty()));
         let id = id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
-        let spec = v1::TaskSpec { id, payload: read.payload, ..fields::to_spec(&text)? };
+        let mut spec = v1::TaskSpec { id, payload: read.payload, ..fields::to_spec(&text)? };
+        if spec.every.is_some() && self.options.what.has_local_time() {
+            spec.timezone.clear();
+        }
+        dtask_client::api::combinations::check(&spec, "")?;
         convert::spec::new_task(spec.clone(), String::new)?;
         self.options.what.warn_of_empty_values(false);
         notes.iter().for_each(|note| out::note(&schedule::note(&spec.id, note)));

@@ -102,6 +102,9 @@ impl UpdateArgs {
 
     fn edit(&self, current: &v1::Task) -> Result<v1::UpdateTaskRequest, Failure> {
         let mut task = self.options.spec(crate::now())?;
+        if current.every.is_some() && task.cron_expr.is_empty() && self.options.has_local_time() {
+            task.timezone.clear();
+        }
         let mut revision = self.revision;
         let mut reset: Vec<_> = self.reset.iter().map(|field| field.replace('-', "_")).collect();
         reset.extend(self.options.emptied().map(str::to_owned));

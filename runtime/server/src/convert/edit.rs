@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dtask_client::api::fields::{self, Fields};
-use dtask_client::api::{ApiError, json as body};
+use dtask_client::api::{ApiError, combinations, json as body};
 use dtask_core::limits;
 use dtask_core::spec::conditions::LEVEL_3_MARK;
 use dtask_core::spec::task::defaults;
@@ -62,11 +62,17 @@ pub fn merge_update(
         _ => field.applies != Applies::Once && !field.applies.to(every, cron),
     };
     current.retain(|name, _| !named(name).is_some_and(is_replaced));
+    // A stored task whose options contradict each other can still have its other fields changed.
+    let combines = ["timezone", "overlap", "unique"].iter().any(|it| new.contains_key(*it));
     current.extend(new);
     if !change.payload.is_empty() {
         payload = change.payload;
     }
-    Ok(v1::TaskSpec { payload, ..fields::to_spec(&current)? })
+    let merged = v1::TaskSpec { payload, ..fields::to_spec(&current)? };
+    if combines {
+        combinations::check(&merged, "")?;
+    }
+    Ok(merged)
 }
 
 /// Limits the lists of an update. It is converted to JSON before validation, and even an empty step
@@ -188,6 +194,20 @@ mod tests {
         let reset = reset.iter().map(ToString::to_string).collect();
         let edit = v1::UpdateTaskRequest { task: Some(change), reset, ..Default::default() };
         task(merge_update(task(current), &edit).expect("its fields are known"))
+    }
+
+    #[test]
+    fn zone_for_an_interval_is_refused() {
+        let hourly = v1::TaskSpec {
+            every: Some(3_600_000),
+            id: "a".into(),
+            r#type: "x".into(),
+            ..Default::default()
+        };
+        let change = v1::TaskSpec { timezone: "Europe/Paris".into(), ..Default::default() };
+        let edit = v1::UpdateTaskRequest { task: Some(change), ..Default::default() };
+        let error = merge_update(task(hourly), &edit).expect_err("it would be ignored");
+        assert_eq!(error.0.errors[0].field, "timezone");
     }
 
     #[test]

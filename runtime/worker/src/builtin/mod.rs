@@ -8,13 +8,13 @@ mod group;
 mod http;
 mod last_line;
 mod leftovers;
+mod markers;
 mod memory;
 mod outcome;
 mod process;
 mod register;
 mod secrets;
 mod settings;
-mod upstreams;
 pub mod watchdog;
 
 pub use durable::{fuzzing as flow_fuzzing, wire as flow_wire};

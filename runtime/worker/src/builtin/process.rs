@@ -79,7 +79,7 @@ impl Runner for CommandRunner {
             env,
             mask: SecretMask::default(),
             cwd: None,
-            stdin: assignment.payload,
+            stdin: super::markers::payload(&assignment),
             upstreams: assignment.upstreams,
             saved: assignment.saved,
             stdout: StdoutUse::Result,
@@ -197,7 +197,7 @@ impl ProcessSpec {
         kill: impl FnOnce(),
     ) -> HandlerExit {
         let stem = self.watchdog.as_ref().map_or_else(random_stem, |it| it.stem().to_owned());
-        let upstreams = super::upstreams::without_markers(&self.upstreams);
+        let upstreams = super::markers::upstreams(&self.upstreams);
         let (folder, files) = match AttemptDir::create(&stem, &upstreams, &self.saved) {
             Ok(made) => made,
             Err(error) => {

@@ -161,7 +161,7 @@ fn s43_only_invalid_workers_are_refused() -> Verdict {
 }
 
 /// S135: a worker is refused exactly if a connected worker of another app serves one of its types
-/// on one of its queues.
+/// on one of its queues, and neither is draining.
 fn s135_apps_share_no_type_on_a_queue(rng: &mut Rng) -> Verdict {
     const PATTERNS: [&str; 5] = ["a", "b", "n/a", "n/*", "m/*"];
     const QUEUES: [&str; 6] = ["a", "b", "c", "n/a", "n/b", "m/a"];
@@ -170,6 +170,7 @@ fn s135_apps_share_no_type_on_a_queue(rng: &mut Rng) -> Verdict {
     };
     let collide = |one: &Hello, other: &Hello| {
         !(one.app.is_empty() || other.app.is_empty() || one.app == other.app)
+            && !(one.draining || other.draining)
             && one.kinds.iter().any(|kind| other.kinds.contains(kind))
             && QUEUES.iter().any(|queue| serves(one, queue) && serves(other, queue))
     };
@@ -180,7 +181,7 @@ fn s135_apps_share_no_type_on_a_queue(rng: &mut Rng) -> Verdict {
         };
         let (kinds, queues) = (some(&["x", "y", "z"], 2), some(&PATTERNS, 4));
         let app = ["", "shop", "blog"][rng.below(3) as usize].into();
-        let new = Hello { kinds, queues, app, ..hello(number, 1) };
+        let new = Hello { kinds, queues, app, draining: rng.chance(1, 6), ..hello(number, 1) };
         let must_refuse = connected.iter().any(|(_, other)| collide(&new, other));
         let session = rig.connect(new.clone());
         let is_refused = rig.observe(2, STEP)?.iter().any(|effect| {

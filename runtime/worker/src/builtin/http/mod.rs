@@ -296,7 +296,7 @@ fn location_text(location: &[u8]) -> String {
 fn with_upstreams(object: &[u8], upstreams: &[u8]) -> Bytes {
     let open = object.strip_suffix(b"}").unwrap_or(object).trim_ascii();
     let comma: &[u8] = if open == b"{" { b"" } else { b"," };
-    let upstreams = &*super::upstreams::without_markers(upstreams);
+    let upstreams = &*super::markers::upstreams(upstreams);
     let upstreams = if upstreams.is_empty() { b"{}" } else { upstreams };
     [open, comma, b"\"upstreams\":", upstreams, b"}"].concat().into()
 }
