@@ -19,7 +19,7 @@ from dtask.durable.signature import DurableSignature
 from dtask.loading import Loader
 from dtask.model import Task
 from dtask.retry_rules import Exceptions
-from dtask.spec import Call, Options, ScheduleOptions, override
+from dtask.spec import Call, Options, ScheduleOptions, fields, override
 from dtask.spec import warn_about_namespace, warn_about_replaced
 from dtask.task import Signature
 from dtask.times import Duration
@@ -262,6 +262,8 @@ class _Decorator:
         )
         if signature.is_durable and not signature.is_async:
             raise TypeError(f"the durable function {name} is a regular function; define it with `async def`")
+        delivery = fields({"delivery": options.get("delivery")}).get("delivery")
+        signature.is_at_most_once = delivery == t.DELIVERY_AT_MOST_ONCE
         task: TaskFunction[..., Any, Any] = TaskFunction(app, name, function, signature, options)
         self._app.tasks[name] = task
         by_name.register(task)

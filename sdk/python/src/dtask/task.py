@@ -54,6 +54,8 @@ class Signature:
     """Which payload a function takes, and what it returns."""
 
     is_durable = False
+    is_at_most_once = False
+    """The function is declared with `delivery="at_most_once"`."""
 
     def __init__(
         self,
