@@ -27,6 +27,11 @@ async def echo(context: dtask.Context) -> Any:
     return context.payload
 
 
+@app.task(delivery="at_most_once")
+async def once(context: dtask.Context) -> Any:
+    return context.payload
+
+
 @app.task()
 async def fail(error: str) -> None:
     raise RuntimeError(error)
@@ -124,11 +129,15 @@ in_processes = sys.argv[1:] == ["processes"]
 
 if in_processes:
     # The pool can kill a handler that hangs, so this worker does not offer `hang`.
-    for kind in ("echo", "fail", "fail_for_good", "given", "tell", "print", "hang", "zone", "moved"):
+    for kind in ("echo", "once", "fail", "fail_for_good", "given", "tell", "print", "hang", "zone", "moved"):
         del app.tasks[kind]
 
     @app.task("echo")
     def echo_(context: dtask.Context) -> Any:
+        return context.payload
+
+    @app.task("once", delivery="at_most_once")
+    def once_(context: dtask.Context) -> Any:
         return context.payload
 
     @app.task("fail")

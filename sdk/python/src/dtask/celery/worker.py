@@ -15,6 +15,7 @@ import os
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -154,6 +155,8 @@ class _Runner(dtask.Worker):
 
     def __init__(self, worker: Worker, app: dtask.App | str, **options: Any) -> None:
         super().__init__(app, **options)
+        # All Celery applications serve the same built-in types on the internal queue, which is not a conflict.
+        self._config = replace(self._config, app="")
         self._celery = worker
         self._types = {valid_name(name) for name in worker.app.tasks}
         self._app._services.append(self._serving)

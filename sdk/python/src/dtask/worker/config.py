@@ -21,13 +21,14 @@ class Config:
     queues: tuple[str, ...]
     labels: tuple[str, ...]
     lease: float
+    app: str
 
     def will(self, instance: int, kinds: Sequence[str]) -> bytes:
         """What the heir of this worker has to know, as one line."""
         told = {
             "path": [entry for entry in sys.path if entry],
             "access": [self.access.servers, self.access.token, self.access.authority],
-            "config": [self.name, self.slots, self.queues, self.labels, self.lease],
+            "config": [self.name, self.slots, self.queues, self.labels, self.lease, self.app],
             "instance": instance,
             "kinds": list(kinds),
         }
@@ -37,5 +38,5 @@ class Config:
     def of(cls, told: dict[str, Any]) -> Config:
         """From a will."""
         servers, token, authority = told["access"]
-        name, slots, queues, labels, lease = told["config"]
-        return cls(Access(tuple(servers), token, authority), name, slots, tuple(queues), tuple(labels), lease)
+        name, slots, queues, labels, lease, app = told["config"]
+        return cls(Access(tuple(servers), token, authority), name, slots, tuple(queues), tuple(labels), lease, app)

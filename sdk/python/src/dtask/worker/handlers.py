@@ -29,6 +29,10 @@ _NO_JOURNAL = (
     "as dtask.call(...).as_durable(), or with `dtask submit --durable`"
 )
 _NOT_DURABLE = "the task is durable, but the function {!r} is not; submit it without `durable`, or use @app.durable"
+_OUTCOME_UNKNOWN = (
+    "outcome_unknown: the function {!r} is declared at-most-once, and an earlier attempt may have had its effect; "
+    "check that, and then retry the task by hand"
+)
 _BELOW_LEVEL_4 = (
     "durable functions require feature level 4, but the cluster runs below it; "
     "upgrade all nodes to release 0.4.0 or later, and remove --max-level"
@@ -61,6 +65,10 @@ class Handlers:
         if signature is None:
             ending = Ending(False, error=f"this worker has no handler for task type {assignment.kind!r}")
             self._loop.call_soon(self._ended, attempt, ending)
+            return
+        if assignment.follows_unknown_outcome and signature.is_at_most_once:
+            error = _OUTCOME_UNKNOWN.format(assignment.kind)
+            self._loop.call_soon(self._ended, attempt, Ending(False, error=error, retryable=False))
             return
         if signature.is_durable != assignment.HasField("journal"):
             error = (_NO_JOURNAL if signature.is_durable else _NOT_DURABLE).format(assignment.kind)

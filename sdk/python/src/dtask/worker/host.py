@@ -71,7 +71,7 @@ class Host:
         self.instance = heir_of or secrets.randbits(63) | 1
         self._heir = bool(heir_of)
         self._config = config
-        self._kinds = kinds
+        self._kinds, self._tasks = kinds, tasks
         self._writes = Writes(self._wake)
         self._handlers = Handlers(tasks, self.finish, self._writes.commit)
         self._attempts = Attempts(config.slots, lease.Fence.of(config.lease), self)
@@ -121,8 +121,11 @@ class Host:
 
     def _runner(self, attempt: Attempt) -> Handlers | Pool:
         pool, it = self._pool, attempt.assignment
-        # The pool's functions are not durable, and `Handlers` reports that.
-        return pool if pool and it.kind in pool.kinds and not it.HasField("journal") else self._handlers
+        if pool is None or it.kind not in pool.kinds:
+            return self._handlers
+        # `Handlers` fails these attempts without running them. The pool's functions are not durable.
+        is_refused = it.HasField("journal") or (it.follows_unknown_outcome and self._tasks[it.kind].is_at_most_once)
+        return self._handlers if is_refused else pool
 
     def begin(self, attempt: Attempt) -> bool:
         """Called by the pool when a waiting attempt gets a child."""
@@ -255,6 +258,7 @@ class Host:
             lease_ms=round(config.lease * 1000),
             durable=True,
             reads_key_run=True,
+            app=config.app,
         )
 
     def _hear(self, frame: w.LeaderToWorker) -> None:

@@ -31,6 +31,8 @@ log = logging.getLogger("dtask.worker")
 
 # How long the command waits at its exit for threads and processes that handlers have left behind.
 EXIT_WAIT = 10.0
+# The limit of `WorkerHello.app`.
+APP_NAME_MAX = 128
 
 
 class Worker:
@@ -75,6 +77,7 @@ class Worker:
             queues=tuple(_words(told("DTASK_QUEUE")) if queues is None else queues),
             labels=tuple(_words(told("DTASK_LABEL")) if labels is None else listed),
             lease=seconds(lease or told("DTASK_LEASE") or 90),
+            app=app.name[:APP_NAME_MAX],
         )
         self._drain_timeout = seconds(drain_timeout or told("DTASK_DRAIN_TIMEOUT") or 30)
         self._host: Host | None = None
