@@ -21,6 +21,15 @@ CONNECT_WAIT = 1.0
 CONNECT_WAIT_MAX = 8.0
 # A new leader answers once it has woken.
 WELCOME_WAIT = 3.0
+# A frozen or lost node is noticed after 2 s, as by `dtask work`. Any byte from the node counts as a response, and a
+# node sends receipts during an upload, so a PING that waits behind a large message does not end the session.
+KEEPALIVE = (
+    ("grpc.keepalive_time_ms", 500),
+    ("grpc.keepalive_timeout_ms", 1_500),
+    # By default, gRPC pauses after 2 PINGs until it has sent data again.
+    ("grpc.http2.max_pings_without_data", 0),
+)
+# Behind a proxy that answers PINGs itself, only heartbeats show that the node is silent.
 # Since the sending of the oldest unanswered heartbeat: another leader can be found before handlers are stopped.
 SILENCE_MAX = 4.0
 HEARTBEAT_MAX = 3.0
@@ -84,8 +93,7 @@ class Session:
         self._timeouts = timeouts
         self._write_by: float | None = None
         self._access = access
-        # A keepalive ping would time out behind a large result. Heartbeats detect a dead connection.
-        self._channel = access.channel(server, grpc.aio, keepalive=False)
+        self._channel = access.channel(server, grpc.aio, KEEPALIVE)
         self._call: Any = None
         self._beat_at = 0.0
         self._every = HEARTBEAT_MAX
@@ -142,7 +150,7 @@ class Session:
                 if lease.now() >= retry_at:
                     retry_at = lease.now() + CONNECT_WAIT
                     for server in {self.server, *self._access.servers}:
-                        channel = self._access.channel(server, grpc.aio, keepalive=False)
+                        channel = self._access.channel(server, grpc.aio, KEEPALIVE)
                         attempts[asyncio.create_task(_is_ready(channel))] = (server, channel)
             raise Parted("cannot connect")
         finally:
