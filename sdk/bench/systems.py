@@ -56,7 +56,7 @@ def redis(directory: Path, appendfsync: str = "always") -> Server:
 
 
 def _dtask_python(title: str, option: str, peer: str, server: Callable[[Path], Server] = dtask) -> System:
-    worker = [sys.executable, "-m", "dtask", "work", "with_dtask:app", option]
+    worker = [sys.executable, "-m", "dtask", "work", "with_dtask:app", *option.split()]
     return System(title, server, worker, [sys.executable, "-m", "with_dtask"], peer)
 
 
@@ -73,9 +73,9 @@ def _node(title: str, server: Callable[[Path], Server], script: str, peer: str |
 
 
 SYSTEMS = {
-    "threads": _dtask_python("DTask Python, threads", "--slots", peer="celery-threads"),
+    "threads": _dtask_python("DTask Python, threads", "--threads --slots", peer="celery-threads"),
     "addresses": _dtask_python(
-        "DTask Python, threads, 2 addresses", "--slots", "celery-threads", dtask_with_two_addresses
+        "DTask Python, threads, 2 addresses", "--threads --slots", "celery-threads", dtask_with_two_addresses
     ),
     "celery-threads": _celery("threads"),
     "processes": _dtask_python("DTask Python, processes", "--processes", peer="celery-prefork"),

@@ -143,12 +143,17 @@ def save_output(style: str, context: dtask.Context) -> object:
     if context.attempt > 1:
         return context.saved
     context.save("before")
-    if style == "no subprocess":
+    if style == "finished subprocess":
+        subprocess.run(["true"], check=True)
+    if style.endswith("subprocess"):
         time.sleep(2)
-        context.save("kept")
-        return None
-    if subprocess.run(["sleep", "60"], check=False).returncode:
-        context.save("kept")
+    else:
+        subprocess.run(["sleep", "60"], check=False)
+    try:
+        if style == "cleanup":
+            context.sleep(60)
+    finally:
+        context.save("after")
     if style == "again":
         raise dtask.Again("1ms")
     return None

@@ -3,12 +3,10 @@
 import asyncio
 import contextvars
 import functools
-import gc
 import multiprocessing
 import os
 import subprocess
 import sys
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -18,9 +16,7 @@ import dtask
 
 app = dtask.App()
 executor, single_thread = ThreadPoolExecutor(8), ThreadPoolExecutor(1)
-# A dictionary that holds a list is tracked by the garbage collector, and so can be frozen.
-registry = {"idle": []}
-local = threading.local()
+registry = {}
 tenant = contextvars.ContextVar("tenant", default=None)
 SLEEP = ["sleep", "200"]
 
@@ -48,74 +44,56 @@ def helper():
     return subprocess.Popen(SLEEP)
 
 
-class Driver:
-    def __init__(self):
-        self.process, self.cycle = subprocess.Popen(SLEEP), self
+@app.on_load
+def load():
+    registry["loaded"] = subprocess.Popen(SLEEP)
 
 
 @app.task
-def shared_in_cache():
-    idle(helper().pid)
-
-
-@app.task
-def shared_in_class():
-    Driver.instance = Driver()
-    idle(Driver.instance.process.pid)
-
-
-@app.task
-def shared_in_thread():
-    local.driver = Driver()
-    idle(local.driver.process.pid)
-
-
-@app.task
-def shared_pipe():
-    process = subprocess.Popen(SLEEP, stdin=subprocess.PIPE)
-    registry[name()] = process.stdin
-    idle(process.pid)
+def shared_on_load():
+    idle(registry["loaded"].pid)
 
 
 @app.task
 def shared_by_stubborn_handler():
-    registry[name()] = process = subprocess.Popen(SLEEP)
+    with dtask.shared():
+        process = subprocess.Popen(SLEEP)
     ready(process.pid)
     while True:
         time.sleep(0.1)
 
 
 @app.task
-def shared_with_borrower():
-    registry["idle"].append(driver := Driver())
-    while registry["idle"]:
-        time.sleep(0.05)
-    idle(driver.process.pid)
-
-
-@app.task
-def borrower():
-    while not registry["idle"]:
-        time.sleep(0.05)
-    driver = registry["idle"].pop()
-    idle(driver.process.pid)
-
-
-@app.task
-async def shared_and_supervised():
-    process = await asyncio.create_subprocess_exec(*SLEEP)
-    registry[name()] = asyncio.create_task(process.wait())
+async def shared_async():
+    with dtask.shared():
+        process = await asyncio.create_subprocess_exec(*SLEEP)
     await idle_async(process.pid)
 
 
 @app.task
-def own_in_cycle():
-    driver = Driver()
-    try:
-        idle(driver.process.pid)
-    except BaseException as error:
-        registry[name()] = error
-        raise
+async def shared_in_executor():
+    with dtask.shared():
+        process = await asyncio.to_thread(subprocess.Popen, SLEEP)
+    await idle_async(process.pid)
+
+
+@app.task
+def own_in_cache():
+    idle(helper().pid)
+
+
+@app.task
+def own_after_shared():
+    with dtask.shared():
+        pass
+    idle(subprocess.Popen(SLEEP).pid)
+
+
+@app.task
+async def own_and_supervised():
+    process = await asyncio.create_subprocess_exec(*SLEEP)
+    registry[name()] = asyncio.create_task(process.wait())
+    await idle_async(process.pid)
 
 
 @app.task
@@ -161,9 +139,13 @@ async def own_endless_cleanup():
         ready(subprocess.Popen(SLEEP).pid)
 
 
+def block():
+    os.system(f"echo $$ > {name()}; until [ -e unblock-{name()} ]; do sleep 0.2; done")
+
+
 @app.task
 async def blocked_thread():
-    await asyncio.to_thread(lambda: (ready(), time.sleep(200)))
+    await asyncio.to_thread(block)
 
 
 @app.task
@@ -173,7 +155,7 @@ async def own_in_executor():
 
 @app.durable
 async def blocked_step(flow: dtask.Flow):
-    await flow.step("wait", lambda: os.system(f"echo $$ > {name()}; until [ -e unblock ]; do sleep 0.2; done"))
+    await flow.step("wait", block)
 
 
 def load_model():
@@ -185,7 +167,8 @@ def load_model():
 @app.task
 async def cached_future():
     if "model" not in registry:
-        registry["model"] = executor.submit(load_model)
+        with dtask.shared():
+            registry["model"] = executor.submit(load_model)
     ready()
     return await asyncio.wrap_future(registry["model"])
 
@@ -277,11 +260,6 @@ def own_endless_cleanup_when_killed():
 
 
 @app.task
-async def is_frozen():
-    return all(it is not registry for it in gc.get_objects())
-
-
-@app.task
 def sets_tenant():
     found = tenant.get()
     tenant.set("acme")
@@ -304,8 +282,6 @@ async def bystander():
     while not Path("finish").exists():
         await asyncio.sleep(0.05)
 
-
-gc.freeze()
 
 if __name__ == "__main__":
     import uvloop

@@ -92,7 +92,7 @@ def test_attempt_killed_while_it_submits_to_an_executor_can_end() -> None:
 
     work = spawned.Spawned()
     with pytest.raises(dtask.Cancelled):
-        work.submit(lambda _: Interrupted(), print)
+        work.add_call(Interrupted(), None)
     assert work.stop()
 
 

@@ -9,7 +9,7 @@ import pytest
 
 import dtask
 from dtask.v1 import worker_pb2 as w
-from dtask.worker import lease, spawned
+from dtask.worker import lease
 from dtask.worker.attempts import Attempts
 from dtask.worker.handlers import Handlers
 
@@ -85,8 +85,6 @@ def test_cleanup_of_a_cancelled_attempt_does_not_delay(case, cause):
 
 @pytest.mark.parametrize("is_overdue", [False, True])
 def test_cleanup_in_an_executor_holds_its_attempt_for_the_grace_period(case, monkeypatch, is_overdue):
-    monkeypatch.setattr(spawned, "_UNWIND_SECONDS", 60)
-
     async def delegate():
         await asyncio.to_thread(case.stubborn)
 

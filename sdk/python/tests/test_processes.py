@@ -117,7 +117,6 @@ def test_subprocess_gets_one_sigterm_although_the_handler_holds_the_gil(worker: 
     worker.client.cancel(job.id)
     assert worker.client.wait(job.id, 60).status == "cancelled"
     assert (worker.folder / "signals").read_text() == "\n"
-    assert f"sending SIGTERM to the subprocesses of task {job.id} " in worker.log
 
 
 def test_crash_fails_only_its_attempt_and_keeps_the_last_save(worker: Running) -> None:
@@ -127,14 +126,15 @@ def test_crash_fails_only_its_attempt_and_keeps_the_last_save(worker: Running) -
     assert "attempt 2) failed: the handler's process was killed by SIGKILL" in worker.log
 
 
-@pytest.mark.parametrize("style", ["return", "again", "no subprocess"])
-def test_save_after_a_kill_is_kept_with_a_warning(worker: Running, style: str) -> None:
+@pytest.mark.parametrize("style", ["return", "again", "no subprocess", "finished subprocess", "cleanup"])
+def test_save_after_a_kill_is_refused_unless_the_handler_knows_of_the_stop(worker: Running, style: str) -> None:
+    is_refused = style in ("return", "again")
     job = worker.submit("save_output", {"style": style}, timeout="1s", retries=1, retry_delay="10ms")
-    assert job.result(60) == "kept"
-    job = worker.submit("save_output", {"style": style}, timeout="1s", retries=0)
-    worker.client.wait(job.id, 60)
-    log = "".join(worker.client.logs(job.id))
-    assert ("saved after subprocesses were stopped" in log) == (style != "no subprocess")
+    assert job.result(60) == ("before" if is_refused else "after")
+    if is_refused:
+        job = worker.submit("save_output", {"style": style}, timeout="1s", retries=0)
+        worker.client.wait(job.id, 60)
+        assert "the checkpoint was not saved" in "".join(worker.client.logs(job.id))
 
 
 def test_subprocess_of_a_failed_attempt_is_dead_before_the_retry(worker: Running) -> None:

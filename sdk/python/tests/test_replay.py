@@ -594,7 +594,7 @@ def test_middleware_sees_a_yield_as_a_suspension() -> None:
 @pytest.mark.parametrize("how", ["coroutine", "stubborn", "blocking", "polite", "busy", "subprocess", "stuck"])
 def test_timeout_stops_a_step(how: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lease, "STOP_GRACE", 0.1 if how in ("stubborn", "busy", "stuck") else 30)
-    released = threading.Event()
+    released, ended = threading.Event(), []
 
     async def stubborn() -> None:
         while True:
@@ -608,18 +608,24 @@ def test_timeout_stops_a_step(how: str, monkeypatch: pytest.MonkeyPatch) -> None
         while not released.is_set():
             time.sleep(0.001)
 
+    def stuck() -> None:
+        try:
+            released.wait(1)
+        finally:
+            ended.append(how)
+
     async def limited(flow: Flow) -> str:
-        bodies = {"stubborn": stubborn, "blocking": blocking, "busy": busy, "stuck": released.wait}
+        bodies = {"stubborn": stubborn, "blocking": blocking, "busy": busy, "stuck": stuck}
         bodies |= {"coroutine": partial(asyncio.sleep, 60), "polite": partial(flow.context.sleep, 60)}
         bodies |= {"subprocess": partial(subprocess.call, ["sleep", "60"])}
         with pytest.raises(dtask.Fail) as caught:
             await flow.options(retries=0, timeout="100ms").step("slow", bodies[how])
+        assert bool(ended) == (how == "stuck")
         await flow.options(timeout=60).step("next", flow.context.sleep, 0)
         return str(caught.value)
 
     try:
-        assert (run := Run(limited)).result() == "TimeoutError: the step `slow` timed out after 0.1 s"
-        assert ("may still be running" in run.log) == (how == "stuck")
+        assert Run(limited).result() == "TimeoutError: the step `slow` timed out after 0.1 s"
     finally:
         released.set()
 

@@ -9,22 +9,15 @@ from test_processes import is_alive, start, wait_until
 
 import dtask
 
-COMMAND = ["-m", "dtask", "work", "stopping_tasks:app"]
-SHARED = [
-    "shared_in_cache",
-    "shared_in_class",
-    "shared_in_thread",
-    "shared_pipe",
-    "shared_by_stubborn_handler",
-    "shared_with_borrower",
-    "shared_and_supervised",
-    "uvloop-shared_and_supervised",
-]
+COMMAND = ["-m", "dtask", "work", "stopping_tasks:app", "--threads"]
+SHARED = ["shared_on_load", "shared_by_stubborn_handler", "shared_async", "shared_in_executor", "uvloop-shared_async"]
 OWN = [
-    "own_in_cycle",
+    "own_in_cache",
+    "own_after_shared",
+    "own_and_supervised",
     "own_in_executor",
     "own_listed_and_joined",
-    *["own_listed_and_read"] * os.path.exists("/proc/self/syscall"),
+    "own_listed_and_read",
     "own_listed_and_awaited",
     "own_read_async",
     "own_from_fork_server",
@@ -70,7 +63,6 @@ def stopped(dtask_scheduler, tmp_path_factory):
         )
         cases = [*SHARED, *OWN, *CLEANUP, "blocked_thread", "cached_future"]
         workers = {case: uvloop if case.startswith("uvloop-") else plain for case in cases}
-        plain.submit("borrower")
         for case, worker in workers.items():
             worker.submit(case.removeprefix("uvloop-"), id=case)
         plain.client.submit(dtask.call("blocked_step").as_durable(), id="blocked_step", queue=plain.queue)
@@ -84,6 +76,7 @@ def stopped(dtask_scheduler, tmp_path_factory):
             assert plain.client.wait(case, 30).status == "cancelled"
             return workers[case]
 
+        wait.plain = plain
         yield wait
 
 
@@ -109,24 +102,14 @@ def test_killed_cleanup_is_logged_as_overdue(stopped):
     assert "(type own_endless_cleanup, run 1, attempt 1), because the grace" in stopped("own_endless_cleanup").log
 
 
-def test_blocked_thread_holds_neither_attempt_nor_worker(stopped):
-    stopped("blocked_thread").submit("sets_tenant").result(30)
-
-
-def test_blocked_step_holds_its_attempt(stopped):
-    worker = stopped("blocked_thread")
-    wait_until(lambda: "(type blocked_step, run 1, attempt 1) did not stop when asked" in worker.log)
-    (worker.folder / "unblock").touch()
-    stopped("blocked_step")
-
-
-def test_surviving_work_is_logged(stopped):
-    assert "has left 1 blocked thread" in stopped("blocked_thread").log
-    assert "keeps running, because other code refers to it" in stopped("shared_in_cache").log
-
-
-def test_frozen_objects_stay_frozen(stopped):
-    assert stopped("shared_in_cache").submit("is_frozen").result(30)
+@pytest.mark.parametrize("case", ["blocked_thread", "blocked_step"])
+def test_blocked_thread_holds_its_attempt_but_not_the_worker(stopped, case):
+    worker = stopped.plain
+    wait_until(lambda: f"(type {case}, run 1, attempt 1) did not stop when asked" in worker.log)
+    worker.submit("sets_tenant").result(30)
+    assert worker.client.get(case).status != "cancelled"
+    (worker.folder / f"unblock-{case}").touch()
+    stopped(case)
 
 
 def test_shared_executor_call_survives(stopped):

@@ -15,7 +15,7 @@ from dtask.errors import class_name
     [
         (ReplayError("wrong"), "dtask.replay.ReplayError"),
         (EventMismatch("wrong"), "dtask.flow_values.EventMismatch"),
-        (StepTimeout("pay", 1, is_running=False), "dtask.flow_steps.StepTimeout"),
+        (StepTimeout("pay", 1), "dtask.flow_steps.StepTimeout"),
     ],
 )
 def test_error_class_keeps_its_stored_name(error: Exception, stored: str) -> None:

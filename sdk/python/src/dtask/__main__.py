@@ -13,7 +13,7 @@ import sys
 
 from dtask import check_command, declared_command, reload
 from dtask.app import App
-from dtask.worker import Worker, forks, init, worker
+from dtask.worker import forks, init, worker
 
 
 def arguments() -> argparse.Namespace:
@@ -27,13 +27,22 @@ def arguments() -> argparse.Namespace:
     work.add_argument(
         "--slots", type=int, help="Maximum concurrent attempts [env: DTASK_SLOTS] [default: 16, or one per process]"
     )
-    work.add_argument(
+    runner = work.add_mutually_exclusive_group()
+    runner.add_argument(
         "--processes",
         nargs="?",
         const="auto",
         metavar="N",
-        help="Run regular (non-async) functions in N child processes instead of threads. Without N, or with `auto`, "
-        "start one per slot if --slots is set, and otherwise one per CPU [env: DTASK_PROCESSES]",
+        help="Run regular (non-async) functions in N permanent child processes. Without N, or with `auto`, "
+        "start one per slot if --slots is set, and otherwise one per CPU [env: DTASK_PROCESSES] "
+        "[default: up to 16, which start on demand]",
+    )
+    runner.add_argument(
+        "--threads",
+        action="store_const",
+        const=0,
+        dest="processes",
+        help="Run regular functions in threads, which share memory but cannot be killed [env: DTASK_PROCESSES=0]",
     )
     work.add_argument(
         "--max-tasks-per-process",
@@ -127,7 +136,7 @@ def start_worker(options: argparse.Namespace) -> int:
     # Import the app first, so that an exception in it keeps its traceback.
     find(options.app)
     try:
-        configured = Worker(
+        configured = worker.CommandWorker(
             options.app,
             server=options.server,
             access=options.access,
@@ -143,7 +152,7 @@ def start_worker(options: argparse.Namespace) -> int:
         )
     except ValueError as error:
         sys.exit(f"error: {error}")
-    return worker.run(configured)
+    return worker.run(configured, may_repeat=True)
 
 
 def run_celery(words: list[str]) -> None:

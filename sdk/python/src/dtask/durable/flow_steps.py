@@ -45,9 +45,8 @@ class StepTimeout(ReplayError):
     # The cluster stores the name of an error's class, so it must not depend on where this file is.
     __module__ = "dtask.flow_steps"
 
-    def __init__(self, name: str, seconds: float, *, is_running: bool) -> None:
+    def __init__(self, name: str, seconds: float) -> None:
         super().__init__(f"the step `{name}` timed out after {seconds:g} s", retryable=True)
-        self.is_running = is_running
 
 
 class CallOptions(NamedTuple):
@@ -90,8 +89,6 @@ class Steps:
     def __init__(self, replay: Replay, calls: Calls, values: FlowValues, threads: Executor) -> None:
         self._replay, self._context, self._calls, self._values = replay, replay.context, calls, values
         self.in_thread: Callable[[Callable[[], Any]], Awaitable[Any]] = partial(_in_executor, threads)
-        self.has_abandoned_step = False
-        """A step was cancelled, and its thread may still be running."""
         self._replayed: dict[str, StepInput] = {}
         """For each name, the latest replayed input of which a part was skipped."""
 
@@ -130,6 +127,9 @@ class Steps:
             replay.warn("delay", name, f"the retry_delay of the step `{call.given}` has no effect without retries=")
         # The fingerprint of the step's first start decides whether it has a kept key, so later ones must repeat it.
         has_kept_key, fingerprint = replay.has_kept_key(name), started.fingerprint if started else None
+        # The package `dtask.worker` imports this module.
+        from dtask.worker import spawned
+
         while True:
             if fingerprint is None or not has_kept_key:
                 fingerprint = 0 if options.any_input else earlier or replay.recordable_body(input.of_step)
@@ -139,8 +139,9 @@ class Steps:
                 write := key.record()
             ):
                 await write
-            outer = step_keys.current.get()
+            outer, work = step_keys.current.get(), spawned.Spawned(spawned.current.get())
             step_keys.current.set(key)
+            spawned.current.set(work)
             try:
                 result = await self._try(name, function, arguments, keywords, options.timeout_ms)
             except BaseException as error:
@@ -162,13 +163,16 @@ class Steps:
             finally:
                 # `reset` would raise if the garbage collector closes this coroutine in another context.
                 step_keys.current.set(outer)
+                spawned.current.set(work.attempt)
                 if write := key.close():
                     write.cancel()
             if self._calls.halt is not None:
                 raise Halted
             if entry.kind == call.kind:
                 break
-            self._pass(await replay.write(entry))
+            timer = await replay.write(entry)
+            await work.end_step(f"the step `{name}` of task {self._context.task_id}")
+            self._pass(timer)
             replay.check_may_start(name, call.kind)
         changed = input.find_change()
         entry.fingerprint = 0 if options.any_input else earlier or replay.recordable_body(input.of_step)
@@ -176,6 +180,9 @@ class Steps:
             problem = f"the step `{call.given}` has changed {changed}, but a replay loses that change"
             replay.note_lost_change(name, f"{problem}; return the new value, because only a step's result is recorded")
         await replay.write(entry)
+        if entry.state == w.ENTRY_STATE_FAILED:
+            # The failure is recorded first, so that it counts even if only the end of the process ends the work.
+            await work.end_step(f"the step `{name}` of task {self._context.task_id}")
         return _failure(entry) or decode(entry, lambda: guard)
 
     def _pass(self, timer: w.JournalEntry) -> None:
@@ -229,14 +236,9 @@ class Steps:
 
     async def _run_body(self, function: Callable[..., Any], arguments: Any, keywords: Any) -> Any:
         body = partial(function, *arguments, **keywords)
-        try:
-            is_async = inspect.iscoroutinefunction(function)
-            result = body() if is_async else await self.in_thread(partial(_regular, body))
-            return await result if inspect.isawaitable(result) else result
-        except BaseException:
-            # For example, a timeout inside the step leaves its thread running.
-            self.has_abandoned_step = True
-            raise
+        is_async = inspect.iscoroutinefunction(function)
+        result = body() if is_async else await self.in_thread(partial(_regular, body))
+        return await result if inspect.isawaitable(result) else result
 
     def _after_error(
         self, name: str, error: BaseException, failures: int, options: CallOptions
@@ -244,9 +246,6 @@ class Steps:
         """The entry of the step's failure, or the timer before its next try. None if the error ends the attempt."""
         context, decision = self._context, self._context._rules.decide(error)
         if isinstance(error, StepTimeout):
-            if error.is_running:
-                remedy = "set a timeout on its blocking calls"
-                self._replay.warn("running", name, f"{error}, and may still be running in its thread; {remedy}")
             decision = Decision(Action.BACK_OFF, error := TimeoutError(str(error)))
         action, deciding, delay_ms = decision
         # A group that has a cancelled member is not an `Exception`.

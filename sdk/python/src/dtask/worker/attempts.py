@@ -57,7 +57,7 @@ class Attempt:
     __slots__ = (
         "token", "assignment", "lease_from", "named_from", "timeout_at", "started_us", "output",
         "outcome", "kill_at", "fenced", "forgotten", "context", "handle", "sent_save", "save_at", "sent_progress",
-        "returned_at", "kills", "waiting", "waits", "spawned", "progress_at", "is_urgent",
+        "returned_at", "kills", "waiting", "waits", "spawned", "progress_at", "is_urgent", "ending",
     )  # fmt: skip
 
     def __init__(self, assignment: w.AttemptAssignment, lease_from: float, named_from: int, timeout_at: float) -> None:
@@ -73,6 +73,8 @@ class Attempt:
         self.outcome: w.AttemptOutcome | None = None
         """What will be reported, once somebody wants it to end."""
         self.kill_at = NEVER
+        self.ending: Ending | None = None
+        """How the handler has failed by itself, while the runner waits for its other work. A later stop is moot."""
         self.kills = 0
         """How often the runner has tried to kill the handler."""
         self.returned_at = -NEVER
@@ -223,8 +225,9 @@ class Attempts:
         """The reports that become true once this process has exited, for the watchdog to deliver."""
         reports = []
         for attempt in self.running.values():
-            report = self._report(attempt, Ending(False, error="the worker process exited to stop the handler"), now_us)
-            if attempt.outcome is None:
+            ending = attempt.ending or Ending(False, error="the worker process exited to stop the handler")
+            report = self._report(attempt, ending, now_us)
+            if attempt.outcome is None and attempt.ending is None:
                 report.outcome = w.ATTEMPT_OUTCOME_INTERRUPTED
                 report.error = "the worker process exited because the handler of another task did not stop"
             reports.append(report)
@@ -239,17 +242,19 @@ class Attempts:
 
     def _report(self, attempt: Attempt, ending: Ending, now_us: int) -> w.AttemptReport:
         report = w.AttemptReport(token=attempt.token, started_at_us=attempt.started_us, finished_at_us=now_us)
-        if ending.again_after_ms is not None and attempt.outcome in (None, w.ATTEMPT_OUTCOME_INTERRUPTED):
+        # Otherwise a timeout or a drain could make a permanent failure retryable.
+        stop = None if attempt.ending and not attempt.forgotten else attempt.outcome
+        if ending.again_after_ms is not None and stop in (None, w.ATTEMPT_OUTCOME_INTERRUPTED):
             report.outcome = w.ATTEMPT_OUTCOME_INTERRUPTED
             report.again_after_ms = ending.again_after_ms
-        elif ending.awaits and attempt.outcome in (None, w.ATTEMPT_OUTCOME_INTERRUPTED):
+        elif ending.awaits and stop in (None, w.ATTEMPT_OUTCOME_INTERRUPTED):
             report.outcome = w.ATTEMPT_OUTCOME_INTERRUPTED
             report.awaits.append(ending.awaits)
-        elif attempt.outcome is not None:
+        elif stop is not None:
             # What ends after the request ends by the request (rule 5).
-            report.outcome = attempt.outcome
+            report.outcome = stop
             error = "" if ending.diverged else ending.error
-            report.error = _cut(": ".join(filter(None, (_WHY[attempt.outcome], error))))
+            report.error = _cut(": ".join(filter(None, (_WHY[stop], error))))
         elif ending.diverged:
             report.outcome, report.diverged, report.error = w.ATTEMPT_OUTCOME_INTERRUPTED, True, _cut(ending.error)
         elif ending.succeeded:

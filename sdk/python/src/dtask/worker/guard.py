@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from dtask import clock
-from dtask.worker import init, watchdog
+from dtask.worker import init, mark, watchdog
 
 _NOTHING_RUNS = 0.0
 # The worker must exit before its lease ends, even if the watchdog does not read.
@@ -33,7 +33,7 @@ class Guard:
             # A handler in C needs neither the GIL nor the event loop. The exit status is the signal's number, 64.
             libc = ctypes.CDLL(None)
             libc.signal(int(watchdog.PID_1_SIGNAL), libc._exit)
-        line = [sys.executable, "-I", "-S", str(watchdog.__file__), str(os.getpid()), str(os.getpgrp())]
+        line = [sys.executable, "-I", "-S", *map(str, (watchdog.__file__, os.getpid(), os.getpgrp(), mark.apply()))]
         self._process = subprocess.Popen(
             line, stdin=subprocess.PIPE, start_new_session=True, bufsize=0, pass_fds=init.keep_alive
         )

@@ -14,6 +14,7 @@ from dtask import clock, waits
 from dtask.context import Context, current
 from dtask.durable.replay import Commit
 from dtask.durable.signature import DurableSignature
+from dtask.errors import Suspended
 from dtask.task import Ending, Signature
 from dtask.worker import failures, forks, lease, log, spawned, watchdog
 from dtask.worker.attempts import Attempt, describe
@@ -22,8 +23,6 @@ from dtask.worker.threads import Job, Threads
 
 # sysexits.h calls it EX_SOFTWARE.
 EXIT_STUCK = 70
-# How often a stopped attempt checks whether its cleanup and its calls in executors have ended.
-_POLL = 0.05
 _NO_JOURNAL = (
     "the function {!r} is durable, but the task is not; submit it through the function, "
     "as dtask.call(...).as_durable(), or with `dtask submit --durable`"
@@ -102,8 +101,7 @@ class Handlers:
 
     def ask(self, attempt: Attempt) -> None:
         if attempt.context is not None:
-            attempt.spawned.name = describe(attempt)
-            attempt.spawned.ask(_thread_of(attempt))
+            attempt.spawned.ask(describe(attempt))
             attempt.context.cancel()
         if isinstance(attempt.handle, tuple):
             attempt.handle[1].cancel()
@@ -113,14 +111,15 @@ class Handlers:
             return
         # A `finally` block that only the kill reaches gets a grace period too, if the worker has the time.
         is_urgent = attempt.fenced or attempt.is_urgent
-        attempt.spawned.is_fenced = attempt.fenced
         attempt.spawned.kill(_thread_of(attempt), lambda: _kill_handler(attempt), is_urgent)
 
-    def die(self, attempt: Attempt) -> None:
+    def die(self, attempt: Attempt, replace: Callable[[], None] | None = None) -> None:
         """Upholds rule 3: the next attempt of this run may start elsewhere any moment."""
         # Not by `logging`: the handler may hold its lock.
-        watchdog.write_stderr(f"{describe(attempt)} cannot be stopped, so the worker process is exiting")
+        watchdog.write_stderr(f"{describe(attempt)} cannot be stopped, so the worker process is ending")
         try:
+            if replace:
+                replace()
             watchdog.kill_subprocesses(os.getpid())
         finally:
             os._exit(EXIT_STUCK)
@@ -147,24 +146,24 @@ class Handlers:
             self._finish(attempt, task.result())
 
     def _finish(self, attempt: Attempt, ending: Ending) -> None:
-        """Ends the attempt of a handler that has returned. The work of a stopped one is ended first."""
+        """Ends the attempt of a handler that has returned. Before a retry is possible, its work is ended."""
         if attempt.context is None:
             # A thread that is being killed can report its end twice.
             return
-        stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
-        flow = attempt.context._flow
-        if stopped or (flow and flow._steps.has_abandoned_step):
-            attempt.spawned.name = describe(attempt)
-            attempt.spawned.forget_shared()
-            self._stop_spawned(attempt, ending)
+        if attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at:
+            attempt.spawned.ask(describe(attempt))
+        elif not _has_failed(attempt, ending) or not attempt.spawned.is_running:
+            return self._report(attempt, ending)
         else:
-            self._report(attempt, ending)
+            attempt.ending = ending
+            attempt.spawned.fail(describe(attempt))
+        self._stop_spawned(attempt, ending)
 
     def _stop_spawned(self, attempt: Attempt, ending: Ending) -> None:
         if attempt.spawned.stop():
             self._report(attempt, ending)
         else:
-            self._loop.call_later(_POLL, self._stop_spawned, attempt, ending)
+            self._loop.call_later(spawned.POLL, self._stop_spawned, attempt, ending)
 
     def _report(self, attempt: Attempt, ending: Ending) -> None:
         self._streams.leave()
@@ -187,6 +186,12 @@ class Handlers:
             attempt, ending = self._finished.popleft()
             self._in_threads -= 1
             self._finish(attempt, ending)
+
+
+def _has_failed(attempt: Attempt, ending: Ending) -> bool:
+    """Whether the next attempt may repeat work. A durable function that only waits or yields repeats none."""
+    flow = attempt.context._flow
+    return not (ending.succeeded or (flow and isinstance(flow._calls.halt, Suspended)))
 
 
 def _thread_of(attempt: Attempt) -> int:

@@ -6,13 +6,13 @@ import asyncio
 import logging
 import secrets
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from dtask import clock
 from dtask.errors import STORE_ADVICE
 from dtask.task import Ending, Signature
 from dtask.v1 import worker_pb2 as w
-from dtask.worker import lease
+from dtask.worker import lease, spawned
 from dtask.worker.attempts import NEVER, RESULT_BYTES_MAX, Attempt, Attempts, describe
 from dtask.worker.config import Config
 from dtask.worker.guard import Guard
@@ -63,10 +63,15 @@ class Host:
         tasks: Mapping[str, Signature],
         *,
         pool: tuple[Settings, AppSource] | None = None,
+        replace: Callable[[], None] | None = None,
         heir_of: int = 0,
         exit_reports: Sequence[w.AttemptReport] = (),
     ) -> None:
-        """With `heir_of`, the instance of a dead worker, it delivers `exit_reports` and reports the rest as lost."""
+        """With `heir_of`, the instance of a dead worker, it delivers `exit_reports` and reports the rest as lost.
+
+        `replace` is called instead of exiting, if only the end of the process can stop a handler.
+        """
+        self._replace = replace
         self._exit_reports = exit_reports
         self.instance = heir_of or secrets.randbits(63) | 1
         self._heir = bool(heir_of)
@@ -93,6 +98,9 @@ class Host:
         self._stuck_at = NEVER
         self.exit_if_stuck = False
         """Whether the process exits when a handler outlasts the drain timeout and cannot be killed."""
+        self.resumes = True
+        """Whether nobody has asked for a drain. The worker then works again after one that it has begun by itself."""
+        self._has_stuck_work = False
         self._marker = 0
         """The heartbeat sent behind Draining: its answer says that the leader has read that."""
         self._heard = False
@@ -109,13 +117,13 @@ class Host:
         self._runner(attempt).ask(attempt)
 
     def kill(self, attempt: Attempt) -> None:
-        is_running = attempt.spawned and (attempt.returned_at == -NEVER or attempt.spawned.runs_step)
-        if attempt.kills == 2 and not attempt.fenced and is_running:
+        if attempt.kills == 2 and not attempt.fenced and attempt.spawned:
             log.warning(
                 "%s did not stop when asked: it is blocked in a call or catches dtask.Cancelled. "
-                "The worker will exit if the handler is still running when its lease expires; "
-                "set a timeout on blocking calls, or run regular functions in child processes with --processes",
+                "If it is still running %.0f s after the request, the worker process has to end; "
+                "set a timeout on blocking calls",
                 describe(attempt),
+                spawned.STUCK_AFTER,
             )
         self._runner(attempt).kill(attempt)
 
@@ -136,7 +144,7 @@ class Host:
             reports = self._attempts.exit_reports(clock.time_us())
             self._guard.hand_over(report.SerializeToString() for report in reports)
         finally:
-            self._handlers.die(attempt)
+            self._handlers.die(attempt, self._replace if self.resumes else None)
 
     async def run(self) -> None:
         """Works until it has drained. Refused when the cluster does not want it."""
@@ -160,9 +168,28 @@ class Host:
     def drain(self, within: float) -> None:
         """Takes nothing new; what still runs after so many seconds is handed back."""
         self._interrupt_at = min(self._interrupt_at, lease.now() + within)
-        if not self.draining:
-            self.draining = True
+        self.draining, self.resumes = True, False
+        self._wake()
+
+    def _check_stuck(self, now: float) -> None:
+        """Empties the process if it holds work that cannot be stopped, so that its end harms no other task."""
+        running = self._attempts.running.values()
+        stuck = [it for it in running if it.spawned and now >= it.spawned.stuck_at]
+        if stuck and not self._has_stuck_work:
+            log.error(
+                "%s has work that cannot be stopped; the worker lets at-most-once tasks finish, "
+                "requeues the others, and then ends its process",
+                describe(stuck[0]),
+            )
+            self._has_stuck_work = self.draining = True
             self._wake()
+        if self._has_stuck_work and not any(self._must_finish(it) for it in running if it not in stuck):
+            self._interrupt_at, self.exit_if_stuck = now, True
+
+    def _must_finish(self, attempt: Attempt) -> bool:
+        """Whether the attempt could not be requeued."""
+        signature = self._tasks.get(attempt.assignment.kind)
+        return attempt.assignment.at_most_once or (signature is not None and signature.is_at_most_once)
 
     async def _clear(self) -> None:
         """Ends what still runs when somebody has given the worker up."""
@@ -397,6 +424,7 @@ class Host:
                 self._wake()
             if self._guard.told and now > told_at + 1:
                 told_at = now
+                self._check_stuck(now)
                 self._guard.tell(self._attempts.guarded_until())
 
     def _is_done(self) -> bool:

@@ -46,7 +46,7 @@ def _complete(loop: asyncio.AbstractEventLoop, main: Coroutine[Any, Any, T], on_
             forks.exit_if_child(error)
             if (origin := _origin(error)) is None:
                 raise
-            if origin.has_returned and isinstance(error, SystemExit):
+            if (origin.attempt or origin).has_returned and isinstance(error, SystemExit):
                 on_exit(error)
     return task.result()
 

@@ -64,6 +64,12 @@ class Timeouts:
         """How long a heartbeat may stay unanswered, apart from the time for uploads."""
         self.went_silent = ""
         """The node whose silence ended the last session."""
+        self.was_uploading = ""
+        """The node whose last session ended during an upload."""
+
+    def keepalive(self, server: str) -> tuple[tuple[str, int], ...]:
+        """A proxy drops a node's receipts, so PINGs could end a slow upload again and again."""
+        return () if server == self.was_uploading else KEEPALIVE
 
     def welcomed(self, server: str, lease_seconds: float) -> None:
         """A node that went silent and still leads was only slow, for example to send a large payload."""
@@ -93,7 +99,7 @@ class Session:
         self._timeouts = timeouts
         self._write_by: float | None = None
         self._access = access
-        self._channel = access.channel(server, grpc.aio, KEEPALIVE)
+        self._channel = access.channel(server, grpc.aio, timeouts.keepalive(server))
         self._call: Any = None
         self._beat_at = 0.0
         self._every = HEARTBEAT_MAX
@@ -150,7 +156,7 @@ class Session:
                 if lease.now() >= retry_at:
                     retry_at = lease.now() + CONNECT_WAIT
                     for server in {self.server, *self._access.servers}:
-                        channel = self._access.channel(server, grpc.aio, KEEPALIVE)
+                        channel = self._access.channel(server, grpc.aio, self._timeouts.keepalive(server))
                         attempts[asyncio.create_task(_is_ready(channel))] = (server, channel)
             raise Parted("cannot connect")
         finally:
@@ -219,6 +225,8 @@ class Session:
             self.wake()
 
     async def close(self) -> None:
+        if self.id:
+            self._timeouts.was_uploading = self.server if self.uplink.transfer_seconds > 1 else ""
         if self._call is not None:
             self._call.cancel()
         await self._channel.close()

@@ -1,8 +1,9 @@
-"""Tracks the work that a thread or coroutine handler starts elsewhere, so that it stops when the attempt is stopped.
+"""Tracks the work that a handler or a step starts elsewhere, so that it ends before the next try begins.
 
 That is each `subprocess.Popen`, which asyncio's subprocesses also use, each subprocess of uvloop, each
-`multiprocessing.Process`, and each call in a `ThreadPoolExecutor`, as by `asyncio.to_thread`. These classes have no
-hooks, so `install` wraps their methods.
+`multiprocessing.Process`, and each call in an executor of `concurrent.futures`, as by `asyncio.to_thread`. These
+classes have no hooks, so `install` wraps their methods. The work belongs to the attempt that has started it, except
+under `shared`.
 
 Plain threads, asyncio tasks and the members of process pools are not tracked, because libraries start them on first use
 and then share them between attempts.
@@ -10,32 +11,47 @@ and then share them between attempts.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterable
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import IntEnum
 from functools import cache, partial, wraps
 from multiprocessing.process import BaseProcess
 from typing import Any
 
-from dtask.durable.flow_steps import _regular
 from dtask.errors import Cancelled
 from dtask.worker import forks, lease, subprocesses
-from dtask.worker.sharing import Tracked, frames_of, is_resting, shared
+from dtask.worker.attempts import KILL_AGAIN, NEVER
 from dtask.worker.subprocesses import Subprocess
 from dtask.worker.threads import is_unwinding, raise_in_thread
 
 log = logging.getLogger("dtask.worker")
 
-# How long a call has to end once Cancelled is raised in it.
-_UNWIND_SECONDS = 0.5
+# Work that is still running this long after it was asked to stop can only be ended with the worker's process.
+STUCK_AFTER = 30.0
+POLL = 0.02
 _POOL_PACKAGES = ("multiprocessing", "concurrent", "joblib", "loky")
 
 current: ContextVar[Spawned | None] = ContextVar("dtask_spawned", default=None)
+
+
+@contextmanager
+def shared() -> Iterator[None]:
+    """Subprocesses and executor calls that start in this block belong to no attempt, and do not end with one.
+
+    Use it for a helper that tasks start on first use and then share.
+    """
+    token = current.set(None)
+    try:
+        yield
+    finally:
+        current.reset(token)
 
 
 class Phase(IntEnum):
@@ -46,25 +62,28 @@ class Phase(IntEnum):
     KILLED = 2
 
 
-class Spawned(Tracked):
-    """The subprocesses and executor calls of one attempt."""
+class Spawned:
+    """The subprocesses and executor calls of one attempt, or of one try of a step. A step's are also its attempt's."""
 
     name = "an attempt"
-    """Names the attempt in log lines."""
+    """Names the attempt or step in log lines."""
     has_returned = False
     """Whether the handler has ended, other than by SystemExit or the like."""
-    is_fenced = False
-    """The lease is about to expire, which leaves no time to wait or to search for references."""
+    stuck_at = NEVER
+    """If the attempt is still running at this time, the worker's process must be replaced."""
     _phase = Phase.RUNNING
-    _expired = Phase.RUNNING
+    _expired: int = Phase.RUNNING
     """Work that started in this phase or before has no grace period left."""
-    _cleanup_until = float("inf")
+    _cleanup_until = NEVER
     """The end of the grace period of the cleanup that follows the kill. A blocked thread may reach that much later."""
+    _kill_at = NEVER
+    """When `stop` kills the work. For a stopped attempt, the worker calls `kill` instead."""
 
-    def __init__(self) -> None:
+    def __init__(self, attempt: Spawned | None = None) -> None:
+        self.attempt = attempt
         self._processes: dict[Subprocess, Phase] = {}
-        self._calls: dict[Future[Any], _Call] = {}
-        self._shared: set[Tracked] = set()
+        self._calls: dict[Future[Any], tuple[_Call | None, Phase]] = {}
+        """A call in another process has no `_Call`, and cannot be interrupted."""
 
     def add_process(self, process: Subprocess) -> None:
         for it in self._processes.copy():
@@ -72,163 +91,101 @@ class Spawned(Tracked):
                 self._processes.pop(it, None)
         self._note_cleanup()
         self._processes[process] = self._phase
+        if self.attempt:
+            self.attempt.add_process(process)
 
-    def submit(self, submit: Callable[[Callable[[], Any]], Future[Any]], function: Callable[[], Any]) -> Future[Any]:
+    def add_call(self, future: Future[Any], call: _Call | None) -> None:
         self._note_cleanup()
-        call = _Call(self, function, self._phase)
-        future = submit(call)
-        call.handles = [future]
-        self._calls[future] = call
+        self._calls[future] = call, self._phase
+        if self.attempt:
+            self.attempt.add_call(future, call)
         future.add_done_callback(self._calls.pop)
-        return future
-
-    def work(self) -> set[Tracked]:
-        return {*self._processes.copy(), *self._calls.copy().values()}
-
-    def without(self, earlier: set[Tracked], name: str) -> Spawned:
-        """The work that was started after `work` returned `earlier`, so that it can be stopped by itself."""
-        later = Spawned()
-        later.name = name
-        later._processes = {it: phase for it, phase in self._processes.copy().items() if it not in earlier}
-        later._calls = {future: it for future, it in self._unfinished().items() if it not in earlier}
-        return later
-
-    def abandon_calls(self) -> bool:
-        """Lets the attempt end although these calls are blocked. Returns whether there are any."""
-        calls = [it for it in self._unfinished().values() if it not in self._shared]
-        for it in calls:
-            it.is_abandoned = True
-        return bool(calls)
 
     @property
-    def runs_step(self) -> bool:
-        return any(it.is_step for it in self._unfinished().values())
+    def is_running(self) -> bool:
+        return any(not it.done() for it in self._calls.copy()) or any(it.is_alive for it in self._processes.copy())
 
-    def ask(self, thread: int) -> None:
-        """Call this before the handler learns of the stop request. It runs in `thread`, or 0."""
-        self._phase = Phase.ASKED
-        subprocesses.note_waiters(self._processes.copy(), self._threads(thread))
+    def ask(self, name: str) -> None:
+        """Call this before the handler or step learns of the stop request."""
+        self.name, self._phase = name, max(self._phase, Phase.ASKED)
+        self.stuck_at = min(self.stuck_at, lease.now() + STUCK_AFTER)
+
+    def fail(self, name: str) -> None:
+        """Call this when a handler or step has failed. All its work gets a grace period, because some is cleanup."""
+        if self._phase is Phase.RUNNING:
+            self.ask(name)
+            self._expired, self._kill_at = -1, lease.now() + lease.STOP_GRACE
 
     def kill(self, thread: int, kill_handler: Callable[[], None], is_urgent: bool) -> None:
-        """Kills the handler and its work. Unless it is urgent, a repeated kill spares the first one's cleanup."""
-        threads = self._threads(thread)
+        """Kills the handler, which runs in `thread` or 0, and its work.
+
+        Unless it is urgent, a repeated kill spares the first one's cleanup.
+        """
+        calls = [(call, phase) for call, phase in self._calls.copy().values() if call]
+        threads = {thread, *(call.thread for call, _ in calls)} - {0}
         expired = Phase.KILLED if is_urgent or lease.now() >= self._cleanup_until else Phase.ASKED
         has_grace = self._phase is Phase.KILLED and expired is Phase.ASKED
         if cleaning := {it for it in threads if has_grace and is_unwinding(it)}:
             self._note_cleanup()
         self._phase, self._expired = Phase.KILLED, expired
-        if self.is_fenced and (thread or self.runs_step):
-            # Ending shared work is the last way to unblock a thread before the worker has to exit.
-            self.forget_shared()
-        subprocesses.note_waiters(self._processes.copy(), threads)
-        for process in self._processes.copy():
-            process.is_joined |= process.blocks(threads)
+        self._kill_at = max(self._kill_at, lease.now() + KILL_AGAIN)
         if thread not in cleaning:
             kill_handler()
-        self._cancel_queued(thread)
-        calls = [it for it in self._unfinished().values() if it.phase <= expired]
-        self._find_shared([it for it in calls if not it.is_step], thread)
-        for call in calls:
-            if call not in self._shared and call.thread not in cleaning:
-                if call.phase is not Phase.RUNNING:
-                    log.warning("interrupting an executor call of %s, because the grace period is over", self.name)
+        self._cancel_queued()
+        for call, phase in calls:
+            if phase <= expired and call.thread not in cleaning:
                 call.kill()
         # A thread may be blocked until its subprocess ends. A coroutine is closed first, and then `stop` follows.
         if thread:
-            self._kill_processes(thread)
+            self._kill_processes()
 
     def stop(self) -> bool:
-        """Ends the work that a handler has left, apart from cleanup. Returns whether the attempt may be reported."""
-        if self._phase is Phase.RUNNING:
-            subprocesses.note_waiters(self._processes.copy(), self._threads(0))
-        if (self._processes or self._unfinished()) and not self.is_fenced and is_resting():
-            return False
-        self._cancel_queued(0)
-        self._kill_processes(0)
-        calls = [it for it in self._unfinished().values() if it not in self._shared]
-        if any(it.is_step or not (self.is_fenced or lease.now() >= it.abandon_at) for it in calls):
-            return False
-        if self._expired is not Phase.KILLED and any(is_unwinding(it.thread) for it in calls):
-            return False
-        if any(it not in self._shared for it in self._processes.copy()):
-            return False
-        if calls:
-            log.warning(
-                "%s has left %d blocked thread(s) in asyncio.to_thread or an executor, which may overlap a retry; "
-                "set a timeout on blocking calls, or use a regular function with --processes",
-                self.name,
-                len(calls),
-            )
-        for it in self._processes.copy():
-            log.warning(
-                "subprocess %d of %s keeps running, because other code refers to it; "
-                "if tasks do not share it, kill it in a `finally` block",
-                it.pid,
-                self.name,
-            )
-        return True
+        """Ends the work that a handler or step has left, as far as it is due. Returns whether all of it has ended."""
+        if lease.now() >= self._kill_at:
+            self.kill(0, lambda: None, is_urgent=False)
+        self._cancel_queued()
+        self._kill_processes()
+        return not self.is_running
 
-    def forget_shared(self) -> None:
-        """Discards the results of earlier searches. A handler's `finally` blocks may have removed references."""
-        self._shared.clear()
+    async def end_step(self, name: str) -> None:
+        """Returns once the work of a step that has failed or timed out has ended."""
+        self.fail(name)
+        attempt = self.attempt or self
+        attempt.stuck_at = min(attempt.stuck_at, self.stuck_at)
+        self._kill_at = min(self._kill_at, lease.now() + lease.STOP_GRACE)
+        while not self.stop():
+            await asyncio.sleep(POLL)
+        if attempt._phase is Phase.RUNNING:
+            attempt.stuck_at = NEVER
 
     def _note_cleanup(self) -> None:
         if self._phase is Phase.KILLED:
             self._cleanup_until = min(self._cleanup_until, lease.now() + lease.STOP_GRACE)
 
-    def _unfinished(self) -> dict[Future[Any], _Call]:
-        # Cancelled may have kept `submit` from adding the callback that removes a call.
-        return {future: call for future, call in self._calls.copy().items() if not (future.done() or call.is_abandoned)}
-
-    def _threads(self, handler: int) -> set[int]:
-        return {handler, *(it.thread for it in self._calls.copy().values())} - {0}
-
-    def _find_shared(self, work: Iterable[Tracked], thread: int) -> None:
-        if not self.is_fenced:
-            self._shared.update(shared([it for it in work if it not in self._shared], thread))
-
-    def _cancel_queued(self, thread: int) -> None:
-        queued = {
-            it: call for it, call in self._unfinished().items() if call.phase <= self._expired and not it.running()
-        }
-        self._find_shared(queued.values(), thread)
-        if count := sum(future.cancel() for future, call in queued.items() if call not in self._shared):
+    def _cancel_queued(self) -> None:
+        due = [it for it, (_, phase) in self._calls.copy().items() if phase <= self._expired and not it.done()]
+        if count := sum(it.cancel() for it in due):
             log.warning("cancelled %d call(s) that %s had queued in an executor", count, self.name)
 
-    def _kill_processes(self, thread: int) -> None:
-        due = []
-        for it, phase in self._processes.copy().items():
-            if not it.is_alive:
-                self._processes.pop(it, None)
-            elif phase <= self._expired:
-                due.append(it)
-        self._find_shared([it for it in due if not it.is_awaited], thread)
-        doomed = [it for it in due if it.is_awaited or it not in self._shared]
-        subprocesses.kill(doomed)
-        for it in doomed:
+    def _kill_processes(self) -> None:
+        due = [it for it, phase in self._processes.copy().items() if phase <= self._expired and it.is_alive]
+        subprocesses.kill(due)
+        for it in due:
             if self._processes.pop(it, Phase.RUNNING) is Phase.RUNNING:
-                log.warning("killed subprocess %d of %s; if tasks share it, start it in on_load", it.pid, self.name)
+                advice = "if tasks share it, start it in on_load or under `with dtask.shared():`"
+                log.warning("killed subprocess %d of %s; %s", it.pid, self.name, advice)
             else:
                 log.warning("killed subprocess %d of %s, because the grace period is over", it.pid, self.name)
 
 
-class _Call(Tracked):
+class _Call:
     """A function in an executor's thread. That thread runs other functions later, which Cancelled must not reach."""
 
-    is_abandoned = False
-
-    def __init__(self, owner: Spawned, function: Callable[[], Any], phase: Phase) -> None:
+    def __init__(self, owner: Spawned, function: Callable[[], Any]) -> None:
         self._owner, self._function = owner, function
-        self.phase = phase
-        self.abandon_at = float("inf")
         self._lock = threading.Lock()
         self.thread = 0
         self._killed = False
-
-    @property
-    def is_step(self) -> bool:
-        """Whether it runs the regular function of a durable step. Like a handler, that never overlaps a retry."""
-        return any(frame.f_code is _regular.__code__ for frame in frames_of(self.thread))
 
     def __call__(self) -> Any:
         token = current.set(self._owner)
@@ -246,7 +203,6 @@ class _Call(Tracked):
                 current.reset(token)
 
     def kill(self) -> None:
-        self.abandon_at = min(self.abandon_at, lease.now() + _UNWIND_SECONDS)
         with self._lock:
             if self.thread:
                 self._killed = True
@@ -269,7 +225,7 @@ def _track_loop_method(loop_class: type, name: str) -> None:
     async def tracked(*arguments: Any, **named: Any) -> Any:
         transport, protocol = await start(*arguments, **named)
         if spawned := current.get():
-            spawned.add_process(Subprocess(transport, transport.get_pid(), transport.get_returncode))
+            spawned.add_process(Subprocess(transport.get_pid(), transport.get_returncode))
         return transport, protocol
 
     setattr(loop_class, name, tracked)
@@ -278,15 +234,13 @@ def _track_loop_method(loop_class: type, name: str) -> None:
 @cache
 def _track_standard_library() -> None:
     init, start = subprocess.Popen.__init__, BaseProcess.start
-    submit: Callable[..., Future[Any]] = ThreadPoolExecutor.submit
 
     @wraps(init)
     def tracked_init(process: subprocess.Popen[Any], *arguments: Any, **named: Any) -> None:
         forks.start_process(partial(init, process, *arguments, **named))
         if spawned := current.get():
             process.stdout, process.stderr = map(subprocesses.interruptible, (process.stdout, process.stderr))
-            pipes = process.stdin, process.stdout, process.stderr
-            spawned.add_process(Subprocess(process, process.pid, lambda: process.returncode, *pipes))
+            spawned.add_process(Subprocess(process.pid, lambda: process.returncode))
 
     @wraps(start)
     def tracked_start(process: BaseProcess) -> None:
@@ -294,16 +248,27 @@ def _track_standard_library() -> None:
         caller = sys._getframe(1).f_globals.get("__name__", "")
         if (spawned := current.get()) and caller.partition(".")[0] not in _POOL_PACKAGES:
             child = process._popen  # type: ignore[attr-defined]
-            spawned.add_process(Subprocess(process, child.pid, lambda: child.returncode))
-
-    @wraps(submit)
-    def tracked_submit(executor: ThreadPoolExecutor, function: Any, /, *arguments: Any, **named: Any) -> Future[Any]:
-        spawned = current.get()
-        # InterpreterPoolExecutor is a subclass that pickles its calls.
-        if spawned is None or type(executor).__name__ == "InterpreterPoolExecutor":
-            return submit(executor, function, *arguments, **named)
-        return spawned.submit(partial(submit, executor), lambda: function(*arguments, **named))
+            spawned.add_process(Subprocess(child.pid, lambda: child.returncode))
 
     subprocess.Popen.__init__ = tracked_init  # type: ignore[method-assign, assignment]
     BaseProcess.start = tracked_start  # type: ignore[method-assign, assignment]
-    ThreadPoolExecutor.submit = tracked_submit  # type: ignore[method-assign, assignment]
+    _track_executor(ThreadPoolExecutor)
+    _track_executor(ProcessPoolExecutor)
+
+
+def _track_executor(executor_class: Any) -> None:
+    submit: Callable[..., Future[Any]] = executor_class.submit
+
+    @wraps(submit)
+    def tracked(executor: object, function: Any, /, *arguments: Any, **named: Any) -> Future[Any]:
+        if (spawned := current.get()) is None:
+            return submit(executor, function, *arguments, **named)
+        # These pickle their calls. InterpreterPoolExecutor is a subclass of ThreadPoolExecutor.
+        if executor_class is ProcessPoolExecutor or type(executor).__name__ == "InterpreterPoolExecutor":
+            call, future = None, submit(executor, function, *arguments, **named)
+        else:
+            future = submit(executor, call := _Call(spawned, partial(function, *arguments, **named)))
+        spawned.add_call(future, call)
+        return future
+
+    executor_class.submit = tracked

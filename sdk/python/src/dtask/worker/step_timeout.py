@@ -11,23 +11,20 @@ from dtask.durable.flow_steps import StepTimeout
 from dtask.worker import lease, spawned
 from dtask.worker.coroutine import Killable
 
-_POLL = 0.02
 # How long a body has to end once it is killed.
 _UNWIND_SECONDS = 0.3
 
 
 async def run(name: str, body: Callable[[], Coroutine[Any, Any, Any]], seconds: float, context: Context) -> Any:
-    """Returns the result of the body, or raises its error or StepTimeout."""
-    attempt = spawned.current.get() or spawned.Spawned()
-    earlier, killable, deadline = attempt.work(), Killable(body), lease.now() + seconds
+    """Returns the result of the body, or raises its error or StepTimeout. A blocked thread may outlast that."""
+    work = spawned.current.get()
+    assert work is not None
+    killable, deadline = Killable(body), lease.now() + seconds
     task = asyncio.create_task(_ended(killable))
 
     def kill() -> None:
         killable.killed = True
         task.cancel()
-
-    def started() -> spawned.Spawned:
-        return attempt.without(earlier, f"the step `{name}` of task {context.task_id}")
 
     try:
         await asyncio.wait([task], timeout=seconds)
@@ -39,12 +36,12 @@ async def run(name: str, body: Callable[[], Coroutine[Any, Any, Any]], seconds: 
                     raise error
                 return result
         with context._stopping_step():
-            (work := started()).ask(0)
+            work.ask(f"the step `{name}` of task {context.task_id}")
             task.cancel()
             if not await _becomes_true(lambda: task.done() and work.stop(), lease.STOP_GRACE):
-                (work := started()).kill(0, kill, is_urgent=True)
+                work.kill(0, kill, is_urgent=True)
                 await _becomes_true(lambda: task.done() and work.stop(), _UNWIND_SECONDS)
-        raise StepTimeout(name, seconds, is_running=work.abandon_calls())
+        raise StepTimeout(name, seconds)
     except asyncio.CancelledError:
         if task.cancel():
             await asyncio.wait([task])
@@ -66,5 +63,5 @@ async def _becomes_true(condition: Callable[[], bool], seconds: float) -> bool:
     while not condition():
         if lease.now() >= until:
             return False
-        await asyncio.sleep(_POLL)
+        await asyncio.sleep(spawned.POLL)
     return True

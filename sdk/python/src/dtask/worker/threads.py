@@ -16,8 +16,6 @@ from dtask.errors import Cancelled
 from dtask.task import Ending
 from dtask.worker import failures
 
-THREAD_NAME = "dtask-handler"
-
 
 class Job:
     """One call in a thread."""
@@ -72,7 +70,7 @@ class Threads:
             more = running > self._count
             self._count += more
         if more:
-            threading.Thread(target=self._work, name=THREAD_NAME, daemon=True).start()
+            threading.Thread(target=self._work, name="dtask-handler", daemon=True).start()
         self._jobs.put(job)
 
     def _work(self) -> None:

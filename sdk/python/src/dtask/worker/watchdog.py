@@ -1,11 +1,14 @@
 """The watchdog: a process of its own that kills its worker when that does not say in time that it may live.
 
-`watchdog.py WORKER GROUP` first reads one line, the will of the worker: JSON for `heir`. Then come records. Each has a
+`watchdog.py WORKER GROUP MARK` gets the worker's process id, its process group and its mark (see `mark`), or 0.
+
+It first reads one line, the will of the worker: JSON for `heir`. Then come records. Each has a
 time of lease.now(), until which the worker may live without sending another record (0 means that nothing runs), and the
 process group of a pool child: positive to add it, negative to remove it, or 0. The watchdog uses only the standard
 library, and nothing of the worker's but its pipe.
 
-A worker that exits because a handler cannot be stopped sends EXITING, and then one base64 line for each attempt's report.
+A worker that exits or replaces its process because a handler cannot be stopped sends EXITING, and then one base64 line
+for each attempt's report.
 """
 
 import json
@@ -16,36 +19,42 @@ import struct
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 
 # A wait does not count while the machine sleeps, our clock does: so look often.
 PERIOD = 0.25
 RECORD = struct.Struct("dq")
 EXITING = -1.0
-# How long a worker that has sent EXITING may take to exit before it is killed.
+# How long a worker that has sent EXITING may take to exit before it is killed, if its lease does not allow more.
 EXIT_WAIT = 0.5
 CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 # The kernel discards SIGKILL for PID 1 of a namespace, so such a worker has `_exit` as the handler of this signal.
 PID_1_SIGNAL = getattr(signal, "SIGRTMAX", signal.SIGKILL)
 
 
-def watch(worker: int, group: int) -> None:
+def watch(worker: int, group: int, mark: int) -> None:
     """Returns when the worker has ended and nothing is to be done about it."""
     # What handlers have started as processes is in the worker's group, which can be killed if the worker leads it.
     leads_group = group == worker != 1
+    kill_marked = partial(_kill_marked, worker, group, mark)
     will, _, said = _until_line().partition(b"\n")
     until = 0.0
     children: set[int] = set()
     while True:
         while len(said) >= RECORD.size:
+            earlier = until
             (until, child), said = RECORD.unpack_from(said), said[RECORD.size :]
             if child > 0:
                 children.add(child)
             children.discard(-child)
             if until == EXITING:
-                reports = _exit_reports(worker, said)
-                if _ends(children | {group} if leads_group else children):
+                # A forked child would hold the pipe open.
+                kill_marked()
+                reports = _exit_reports(worker, said, earlier)
+                # A worker with a mark may have replaced its process, which is still in the group.
+                if _ends(children | {group} if leads_group and not mark else children, kill_marked):
                     _speak({**json.loads(will), "reports": reports})
                 return
         if select.select([0], [], [], PERIOD if until else None)[0]:
@@ -65,26 +74,28 @@ def watch(worker: int, group: int) -> None:
             else:
                 kill_subprocesses(worker)
             _kill_worker(worker)
+            _ends(set(), kill_marked)
             return
-    releases = bool(until) and leads_group
-    if _ends(children | {worker} if releases else children) and releases:
+    if not until or not (leads_group or mark):
+        _ends(children, lambda: False)
+    elif _ends(children | {group} if leads_group else children, kill_marked):
         _speak(json.loads(will))
 
 
-def _exit_reports(worker: int, begun: bytes) -> list[str]:
-    """Reads the reports of a worker that is exiting, and returns them once it is dead."""
+def _exit_reports(worker: int, begun: bytes, until: float) -> list[str]:
+    """Reads the reports of a worker that is exiting, and returns them once all of its threads are dead."""
     data = bytearray(begun)
-    deadline = time.monotonic() + EXIT_WAIT
+    deadline = max(time.clock_gettime(CLOCK) + EXIT_WAIT, until)
     # The pipe may never close: a process that a handler forked holds it too.
     while True:
         alive = os.getppid() == worker
-        if select.select([0], [], [], 0)[0] and (piece := os.read(0, 65_536)):
+        if (is_ready := select.select([0], [], [], 0)[0]) and (piece := os.read(0, 65_536)):
             data += piece
-        elif not alive:
+        elif is_ready or not alive:
             # The last line is empty or incomplete.
             return data.decode().split("\n")[:-1]
         else:
-            if time.monotonic() >= deadline:
+            if time.clock_gettime(CLOCK) >= deadline:
                 _kill_worker(worker)
             time.sleep(0.001)
 
@@ -108,12 +119,12 @@ def write_stderr(message: str) -> None:
 
 def kill_subprocesses(parent: int, only: Iterable[int] | None = None) -> None:
     """Kills the descendants of `parent` that are in its process group. `only` selects some subtrees."""
-    processes = {pid: (its_parent, group) for pid, its_parent, group in _processes()}
-    if parent not in processes:
+    found = {pid: (its_parent, group) for pid, its_parent, group in processes()}
+    if parent not in found:
         return
     children: dict[int, list[int]] = {}
-    for pid, (its_parent, group) in processes.items():
-        if group == processes[parent][1]:
+    for pid, (its_parent, group) in found.items():
+        if group == found[parent][1]:
             children.setdefault(its_parent, []).append(pid)
     doomed = children.get(parent, [])
     if only is not None:
@@ -136,15 +147,30 @@ def _until_line() -> bytes:
     return said
 
 
-def _ends(groups: set[int]) -> bool:
-    """Kills what is left of a dead worker's process groups, and returns whether all of them have ended."""
+def _ends(groups: set[int], kill_marked: Callable[[], bool]) -> bool:
+    """Kills what is left of a dead worker's process groups and subprocesses, and returns whether all have ended."""
     # Every group gets its signal before the first search of /proc, which takes time.
     groups = set(filter(_kill, groups))
     for _ in range(100):
         groups = {group for group in groups if not kill_group(group)}
-        if not groups:
+        if not kill_marked() and not groups:
             return True
         time.sleep(0.05)
+    return False
+
+
+def _kill_marked(worker: int, group: int, mark: int) -> bool:
+    """Kills the worker's descendants in its process group, and returns whether there were any."""
+    found = [pid for pid, _, its_group in processes() if its_group == group and pid != worker and has_mark(pid, mark)]
+    for pid in found:
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, signal.SIGKILL)
+    return bool(found)
+
+
+def has_mark(pid: int, mark: int) -> bool:
+    with suppress(OSError), open(f"/proc/{pid}/limits", "rb") as limits:
+        return bool(mark) and _has_proc() and b" %d " % mark in limits.read()
     return False
 
 
@@ -172,7 +198,7 @@ def _kill(group: int) -> bool:
 
 def _lives(group: int, ignored: int = 0) -> bool:
     """Whether more is left of the group than dead processes that nobody has asked for yet."""
-    found = any(its_group == group and pid != ignored for pid, _, its_group in _processes())
+    found = any(its_group == group and pid != ignored for pid, _, its_group in processes())
     return found or not _has_proc()
 
 
@@ -181,7 +207,7 @@ def _has_proc() -> bool:
     return os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
 
 
-def _processes() -> Iterator[tuple[int, int, int]]:
+def processes() -> Iterator[tuple[int, int, int]]:
     """Yields the id, parent and process group of each living process. Yields nothing on a system without /proc."""
     for name in filter(str.isdecimal, os.listdir("/proc")) if _has_proc() else ():
         try:
@@ -207,4 +233,4 @@ def _speak(will: dict[str, object]) -> None:
 if __name__ == "__main__":
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
-    watch(int(sys.argv[1]), int(sys.argv[2]))
+    watch(*map(int, sys.argv[1:]))

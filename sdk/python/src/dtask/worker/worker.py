@@ -11,19 +11,20 @@ import signal
 import socket
 import sys
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Literal
 
 from dtask.access import Access
 from dtask.app import App
 from dtask.errors import Denied, DTaskError
 from dtask.times import Duration, seconds
-from dtask.worker import forks, init, loop, watchdog
+from dtask.worker import forks, init, loop, mark, replacement, watchdog
 from dtask.worker.config import Config
 from dtask.worker.host import Host
 from dtask.worker.log import captured
-from dtask.worker.pool.settings import PoolError, Settings
+from dtask.worker.pool.settings import SLOTS, PoolError, Settings
 from dtask.worker.pool.source import AppSource, refuse_nested_worker
 from dtask.worker.session import Refused
 
@@ -48,6 +49,9 @@ class Worker:
     that leaves it above `max_memory_per_process` (bytes, or a size such as "500MB").
     """
 
+    _has_pool_by_default = False
+    _replace: Callable[[], None] | None = None
+
     def __init__(
         self,
         app: App | str,
@@ -67,13 +71,14 @@ class Worker:
         told = os.environ.get
         listed = [f"{key}={value}" for key, value in (labels or {}).items()]
         slots = slots or int(told("DTASK_SLOTS") or 0) or None
-        self._pool = Settings.of(slots, processes, max_tasks_per_process, max_memory_per_process)
+        limits = max_tasks_per_process, max_memory_per_process
+        self._pool = Settings.of(slots, processes, *limits, by_default=self._has_pool_by_default)
         self._app_path = app if isinstance(app, str) else None
         self._app = app = find(app) if isinstance(app, str) else app
         self._config = Config(
             access=app.access if server is None and access is None else Access.find(server, access),
             name=name or told("DTASK_NAME") or socket.gethostname(),
-            slots=slots or (self._pool.processes if self._pool else 16),
+            slots=slots or (self._pool.processes if self._pool else SLOTS),
             queues=tuple(_words(told("DTASK_QUEUE")) if queues is None else queues),
             labels=tuple(_words(told("DTASK_LABEL")) if labels is None else listed),
             lease=seconds(lease or told("DTASK_LEASE") or 90),
@@ -82,13 +87,14 @@ class Worker:
         self._drain_timeout = seconds(drain_timeout or told("DTASK_DRAIN_TIMEOUT") or 30)
         self._host: Host | None = None
         self._is_drain_pending = False
-        self._has_stopped = False
+        self._has_stopped = self._is_signalled = False
         self._exit: SystemExit | None = None
 
     def run(self) -> None:
         """Works until SIGTERM or Ctrl-C, then finishes what runs: `drain_timeout` long, and the rest is handed back."""
         init.fork_if_pid_1(owns_children=True)
         forks.disable_grpc_fork_support()
+        mark.apply()
         # Setup code such as django.setup() must not run inside an event loop.
         self._app.load()
         loop.run(self._app._loader.take_loop(), self._run(), self._on_exit)
@@ -109,11 +115,11 @@ class Worker:
         await self.serve()
 
     def _signalled(self, number: int) -> None:
-        if self._host is None or self._host.draining:
+        if self._host is None or self._is_signalled:
             # Somebody is in a hurry: the watchdog sees to what handlers have started.
             os._exit(128 + number)
         log.info("shutting down: waiting for running attempts; send the signal again to exit immediately")
-        self._host.exit_if_stuck = True
+        self._host.exit_if_stuck = self._is_signalled = True
         self.drain()
 
     async def serve(self) -> None:
@@ -126,11 +132,12 @@ class Worker:
         try:
             await self._serve()
         finally:
-            self._has_stopped, self._is_drain_pending = True, False
+            self._has_stopped, self._is_drain_pending, self._is_signalled = True, False, False
 
     async def _serve(self) -> None:
         refuse_nested_worker()
         forks.disable_grpc_fork_support()
+        mark.apply()
         await self._app._loader.load_async()
         tasks = self._app.signatures()
         if not tasks:
@@ -143,8 +150,10 @@ class Worker:
             )
         pool = None
         if self._pool and not all(task.is_async for task in tasks.values()):
+            self._pool.check_size()
             pool = self._pool, AppSource.of(self._app, self._app_path)
-        self._host = host = Host(self._config, sorted(tasks), tasks, pool=pool)
+        new_host = partial(Host, self._config, sorted(tasks), tasks, pool=pool, replace=self._replace)
+        self._host = host = new_host()
         if self._is_drain_pending:
             host.drain(0)
         try:
@@ -153,6 +162,10 @@ class Worker:
                     for service in self._app._services:
                         await services.enter_async_context(service())
                     await host.run()
+                    # Work that seemed stuck has ended after all.
+                    while host.resumes:
+                        self._host = host = new_host()
+                        await host.run()
         except Refused as error:
             raise Denied("FORBIDDEN", f"the cluster rejected this worker: {error}") from None
         finally:
@@ -169,6 +182,12 @@ class Worker:
         self._is_drain_pending = not self._has_stopped
         if self._host is not None:
             self._host.drain(self._drain_timeout if within is None else seconds(within))
+
+
+class CommandWorker(Worker):
+    """The worker of `python -m dtask work` and `dtask_worker`. A child can import its app, which has no main script."""
+
+    _has_pool_by_default = True
 
 
 class AppNotFound(ValueError):
@@ -188,8 +207,11 @@ def _words(text: str | None) -> list[str]:
     return [word.strip() for word in (text or "").split(",") if word.strip()]
 
 
-def run(worker: Worker) -> int:
-    """`Worker.run` for a command: its exit code."""
+def run(worker: Worker, *, may_repeat: bool = False) -> int:
+    """`Worker.run` for a command: its exit code. With `may_repeat`, it is safe to run the command line again."""
+    if may_repeat:
+        replacement.take_over()
+        worker._replace = replacement.replace
     status = 0
     try:
         worker.run()

@@ -12,6 +12,7 @@ import signal
 import sys
 import termios
 import threading
+import time
 import traceback
 from collections.abc import Mapping
 from types import FrameType
@@ -22,11 +23,12 @@ from dtask.context import Context, current
 from dtask.errors import Cancelled
 from dtask.task import Ending, Signature
 from dtask.v1 import worker_pb2 as w
-from dtask.worker import failures, forks
+from dtask.worker import failures, forks, lease, spawned, watchdog
 from dtask.worker.attempts import RESULT_BYTES_MAX
 from dtask.worker.pool import wire
 from dtask.worker.pool.settings import PoolError
 from dtask.worker.pool.streams import Streams
+from dtask.worker.threads import is_unwinding
 
 PROGRESS_PERIOD_MS = 100
 
@@ -34,16 +36,20 @@ PROGRESS_PERIOD_MS = 100
 class _ChildContext(Context):
     """Sends each save to the worker at once, so that it survives a crash of this process."""
 
-    __slots__ = ("child", "has_warned")
+    __slots__ = ("child",)
     child: Child
-    has_warned: bool
 
     def save(self, value: object, annotation: Any = Any) -> None:
+        # Code that handles Cancelled knows of the stop. Other code may take a killed subprocess for a finished one.
+        if self.child.has_ended_subprocesses() and not is_unwinding(threading.get_ident()):
+            reason = (
+                "the checkpoint was not saved, because the attempt's subprocesses were stopped and their output may be "
+                "incomplete; to save during a stop, call context.check() and save under `except dtask.Cancelled:`"
+            )
+            self.log(reason)
+            raise Cancelled(reason)
         super().save(value, annotation)
         self.child.send_note(self, wire.SAVE, self.last_save)
-        if not self.has_warned and self.child.has_ended_subprocesses():
-            self.has_warned = True
-            self.write("warning: saved after subprocesses were stopped; their output may be incomplete\n")
 
 
 class Child:
@@ -64,7 +70,9 @@ class Child:
         self._interrupt_requested = False
         self._interrupted = False
         self._forked = False
-        self._reaped_before = 0
+        self._had_no_subprocess = False
+        """Whether the SIGTERM of a stop request was known to reach no subprocess."""
+        self._work = spawned.Spawned()
 
     def run(self) -> int:
         """Returns the exit status."""
@@ -82,14 +90,18 @@ class Child:
         # The app may have installed its own handler.
         signal.signal(signal.SIGTERM, self._on_sigterm)
         self._streams.capture_logging()
+        spawned.install()
         self._send(wire.READY, None)
         with forks.separated():
             while request := wire.read(self._requests):
                 try:
                     ending = self._run_attempt(tasks, w.AttemptAssignment.FromString(request[0]), request[1])
-                    memory, spawned = _resident_bytes() if max_memory else 0, _has_spawned()
-                    self._streams.end(new_pipe=spawned)
-                    self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0, spawned))
+                    memory, has_spawned = _resident_bytes() if max_memory else 0, _has_spawned()
+                    has_work = not ending.succeeded and self._has_work()
+                    self._streams.end(new_pipe=has_spawned)
+                    self._send(wire.DONE, (tuple(ending), memory if memory > max_memory else 0, has_spawned, has_work))
+                    if has_work and not self._cancelled:
+                        self._end_work()
                 except MemoryError:
                     # No memory is left to build a report, so the exit status has to name the cause.
                     os._exit(wire.EXIT_OUT_OF_MEMORY)
@@ -98,8 +110,7 @@ class Child:
     def _run_attempt(self, tasks: Mapping[str, Signature], assignment: w.AttemptAssignment, started_us: int) -> Ending:
         context: Context = _ChildContext.of(assignment, started_us, lambda text: self._streams.write_log(context, text))
         assert isinstance(context, _ChildContext)
-        context.child, context.has_warned = self, False
-        self._reaped_before = _reaped()
+        context.child, self._work = self, spawned.Spawned()
         self._context = context
         if self._cancelled:
             context.cancel()
@@ -122,6 +133,7 @@ class Child:
 
     def _call(self, signature: Signature, context: Context) -> Ending:
         current.set(context)
+        spawned.current.set(self._work)
         waits.observer.set(lambda change: self.send_note(context, wire.WAIT, change))
         try:
             self._in_handler = True
@@ -129,10 +141,22 @@ class Child:
         finally:
             self._in_handler = False
 
+    def _has_work(self) -> bool:
+        """Whether a subprocess, an executor call or a thread that the last handler has started is still running."""
+        return self._work.is_running or any(not it.daemon for it in self._streams.new_threads())
+
+    def _end_work(self) -> None:
+        """Gives a failed handler's work a grace period, because some of it may be cleanup. This process then exits."""
+        until = lease.now() + lease.STOP_GRACE
+        while self._work.is_running and lease.now() < until:
+            time.sleep(spawned.POLL)
+
     def has_ended_subprocesses(self) -> bool:
-        """Whether a stop request has sent SIGTERM, and the running attempt has had a subprocess that could get it."""
-        is_ticket_taken = not any(fcntl.ioctl(self._ticket, termios.FIONREAD, bytes(4)))
-        return is_ticket_taken and (_reaped() != self._reaped_before or _has_children())
+        """Whether a stop request has sent SIGTERM, and a subprocess may have got it."""
+        return not self._has_ticket() and not self._had_no_subprocess and _has_spawned()
+
+    def _has_ticket(self) -> bool:
+        return any(fcntl.ioctl(self._ticket, termios.FIONREAD, bytes(4)))
 
     def send_note(self, context: Context, kind: int, value: object) -> None:
         """Sends a save or progress from any thread, unless its attempt has ended."""
@@ -154,9 +178,8 @@ class Child:
                 if control.poll(PROGRESS_PERIOD_MS):
                     if not (command := os.read(self._control, 1)):
                         return
-                    if command == wire.CANCEL and os.read(self._ticket, 1):
-                        # This is for the subprocesses. It comes first, or it could hit the handler's cleanup.
-                        os.killpg(0, signal.SIGTERM)
+                    if command == wire.CANCEL:
+                        self._terminate_subprocesses()
                     self._cancelled = True
                     self._interrupt_requested |= command == wire.INTERRUPT
                     if context := self._context:
@@ -169,6 +192,13 @@ class Child:
                     self.send_note(context, wire.PROGRESS, sent_progress)
         finally:
             os.killpg(0, signal.SIGKILL)
+
+    def _terminate_subprocesses(self) -> None:
+        """This comes before the handler learns of the stop, or it could hit the handler's cleanup."""
+        # The worker takes the ticket if this thread is late, and a subprocess may have ended of its SIGTERM since.
+        self._had_no_subprocess = self._has_ticket() and not (_has_spawned() and watchdog.has_subprocesses(os.getpid()))
+        if os.read(self._ticket, 1) and not self._had_no_subprocess:
+            os.killpg(0, signal.SIGTERM)
 
     def _on_sigterm(self, _number: int, _frame: FrameType | None) -> None:
         """Interrupts the handler if the worker asked for that.
@@ -195,14 +225,9 @@ class Child:
 
 
 def _has_spawned() -> bool:
-    """Whether this process has ever started another. If not, the worker need not search for subprocesses."""
-    return bool(_reaped()) or _has_children()
-
-
-def _reaped() -> int:
-    """A number that grows with each subprocess that has been waited for."""
+    """Whether this process has ever started another. If not, nobody needs to search for subprocesses."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_minflt + usage.ru_maxrss
+    return bool(usage.ru_minflt + usage.ru_maxrss) or _has_children()
 
 
 def _has_children() -> bool:

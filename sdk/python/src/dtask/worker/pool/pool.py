@@ -1,4 +1,4 @@
-"""Keeps a fixed number of child processes, gives attempts to them, and replaces those that exit."""
+"""Keeps a fixed number of child processes, or as many as are needed, and gives attempts to them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dtask.worker.attempts import NEVER, Attempt, describe
 from dtask.worker.guard import Guard
 from dtask.worker.pool import wire
 from dtask.worker.pool.process import Process
-from dtask.worker.pool.settings import PoolError, Settings
+from dtask.worker.pool.settings import PoolError, Settings, cpu_count
 from dtask.worker.pool.source import AppSource
 
 log = logging.getLogger("dtask.worker")
@@ -36,6 +36,8 @@ FAILING_MAX = 5.0
 # A replacement may take this long to import the app, or 5 times as long as the first children if that is more.
 START_WAIT = 60.0
 CRASH_LOG_LINES = 50
+# A child that was started on demand exits after this long without an attempt.
+IDLE_MAX = 60.0
 
 
 class Owner(Protocol):
@@ -68,6 +70,9 @@ class Pool:
         self._idle: deque[Process] = deque()
         self._waiting: dict[Attempt, float] = {}
         """Attempts without a child, oldest first, each with the time at which it is requeued."""
+        self._minimum = 1 if settings.on_demand else settings.processes
+        """One child always stays, so that a task after a pause does not wait for an import."""
+        self._cpus = cpu_count()
         self._start_wait = NEVER
         """The first children have no time limit."""
         self._spawn_at = 0.0
@@ -76,12 +81,13 @@ class Pool:
         self._supervisor: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
-        """Returns once every child has imported the app. Raises PoolError if one cannot."""
+        """Returns once the first children have imported the app. Raises PoolError if one cannot."""
         begun = lease.now()
-        log.info("starting the process pool, with size %d", self._settings.processes)
+        size = f"{'up to ' * self._settings.on_demand}{self._settings.processes}"
+        log.info("starting the process pool, with %s children", size)
         self._replenish()
         self._supervisor = asyncio.create_task(self._supervise())
-        while len(self._idle) < self._settings.processes:
+        while len(self._idle) < self._minimum:
             if self.error:
                 raise self.error
             await asyncio.sleep(TICK / 5)
@@ -116,14 +122,13 @@ class Pool:
         attempt.waiting = True
         timeout = attempt.assignment.run_timeout_ms / 1000 or NEVER
         self._waiting[attempt] = lease.now() + min(WAIT_MAX + timeout / 100, START_WAIT)
+        self._replenish()
 
     def ask(self, attempt: Attempt) -> None:
         if attempt in self._waiting:
             del self._waiting[attempt]
             asyncio.get_running_loop().call_soon(self._owner.finish, attempt, Ending(False, error="it had not started"))
         elif attempt.handle is not None:
-            if watchdog.has_subprocesses(attempt.handle.pid):
-                log.warning("sending SIGTERM to the subprocesses of %s; their output may be partial", describe(attempt))
             attempt.handle.control(wire.CANCEL)
             asyncio.get_running_loop().call_later(CANCEL_WAIT, attempt.handle.terminate_if_blocked)
 
@@ -148,6 +153,7 @@ class Pool:
                     # The child has just died. The attempt ends when the child is reaped.
                     process.attempt, attempt.handle = attempt, process
                 return
+        process.idle_since = lease.now()
         self._idle.append(process)
 
     def _on_message(self, process: Process, kind: int, value: Any) -> None:
@@ -168,15 +174,18 @@ class Pool:
         elif kind == wire.WAIT:
             attempt.count_wait(value)
 
-    def _done(self, process: Process, attempt: Attempt, ending: Ending, excess_memory: int, spawned: bool) -> None:
+    def _done(
+        self, process: Process, attempt: Attempt, ending: Ending, excess_memory: int, spawned: bool, has_work: bool
+    ) -> None:
         attempt.returned_at = lease.now()
         process.read_output()
         if spawned:
+            process.has_spawned = True
             process.replace_output()
         stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
-        if stopped or (spawned and not ending.succeeded and watchdog.has_subprocesses(process.pid)):
-            # The handler's subprocesses must be dead before the task is retried.
-            process.ending = ending
+        if stopped or has_work or (spawned and not ending.succeeded and watchdog.has_subprocesses(process.pid)):
+            # The handler's threads and subprocesses must be dead before the task is retried.
+            process.ending, attempt.ending = ending, None if stopped else ending
             return self._retire(process)
         process.attempt = attempt.handle = None
         process.tasks_done += 1
@@ -204,7 +213,7 @@ class Pool:
     def _replenish(self) -> None:
         if self._closing or self.error or lease.now() < self._spawn_at:
             return
-        for _ in range(self._settings.processes - sum(not it.retired for it in self._processes)):
+        for _ in range(self._lacking()):
             try:
                 process = Process(self._on_message)
             except OSError as error:
@@ -213,6 +222,25 @@ class Pool:
             process.kill_at = lease.now() + self._start_wait
             self._guard.watch_group(process.pid)
             process.send((self._source, self._settings.max_memory))
+
+    def _lacking(self) -> int:
+        """How many children to start now."""
+        children = [it for it in self._processes if not it.retired]
+        starting = sum(not it.ready for it in children)
+        if not self._waiting and not starting and len(children) >= self._minimum:
+            self._failing_since = NEVER
+        # Imports compete for the CPUs, and short attempts soon free a child. So a large pool at most doubles at once.
+        wanted = min(len(self._waiting), max(self._cpus, len(children) - starting)) - starting
+        return max(self._minimum - len(children), min(wanted, self._settings.processes - len(children)))
+
+    def _shrink(self, now: float) -> None:
+        """Lets idle children go, except those whose exit would kill the subprocess of a successful attempt."""
+        for process in [it for it in self._idle if now >= it.idle_since + IDLE_MAX]:
+            process.idle_since = now
+            is_spare = sum(it.ready and not it.retired for it in self._processes) > self._minimum
+            if is_spare and not (process.has_spawned and watchdog.has_subprocesses(process.pid)):
+                self._idle.remove(process)
+                self._retire(process)
 
     def _start_failed(self, reason: str) -> None:
         now = lease.now()
@@ -257,6 +285,7 @@ class Pool:
             if now >= deadline or self.error:
                 del self._waiting[attempt]
                 self._owner.finish(attempt, Ending(False))
+        self._shrink(now)
         self._replenish()
 
     def _exited(self, process: Process) -> None:

@@ -33,9 +33,11 @@ class Process:
         self.ready = False
         self.start_error = ""
         self.tasks_done = 0
+        self.has_spawned = False
+        self.idle_since = NEVER
         self.attempt: Attempt | None = None
         self.ending: Ending | None = None
-        """The result of a stopped attempt, held back until the whole process group is dead."""
+        """The result of a stopped or failed attempt, held back until the whole process group is dead."""
         self.interrupted = False
         self.retired = False
         """Whether the process takes no more attempts and is expected to exit."""

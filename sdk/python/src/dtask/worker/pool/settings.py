@@ -10,6 +10,8 @@ from pathlib import Path
 
 _SIZE = re.compile(r"(\d+(?:\.\d+)?) ?([KMG])(i?)B?", re.IGNORECASE)
 _MEMORY_MIN = 1_000_000
+# The default number of slots, and the most children that a worker starts without being asked for a number.
+SLOTS = 16
 
 
 class PoolError(RuntimeError):
@@ -23,6 +25,8 @@ class Settings:
     processes: int
     max_tasks: int
     max_memory: int
+    on_demand: bool = False
+    """Whether children start when attempts need them, and exit when they are idle."""
 
     @classmethod
     def of(
@@ -31,13 +35,17 @@ class Settings:
         processes: int | str | None,
         max_tasks: int | None,
         max_memory: int | str | None,
+        *,
+        by_default: bool = False,
     ) -> Settings | None:
         """Returns None if handlers run in threads. Raises ValueError for an invalid or contradictory option."""
         variable = os.environ.get
         if processes is None:
-            processes = variable("DTASK_PROCESSES") or 0
-        if processes is True or processes == "auto":
-            count = slots or _cpu_count()
+            processes = variable("DTASK_PROCESSES") or None
+        if processes is None:
+            count = (slots or SLOTS) if by_default else 0
+        elif processes is True or processes == "auto":
+            count = slots or cpu_count()
         else:
             count = _count("number of processes", processes)
         if not count:
@@ -53,7 +61,16 @@ class Settings:
             max_tasks = _count("DTASK_MAX_TASKS_PER_PROCESS", variable("DTASK_MAX_TASKS_PER_PROCESS") or 0)
         if max_memory is None:
             max_memory = variable("DTASK_MAX_MEMORY_PER_PROCESS") or 0
-        return cls(count, _count("number of tasks per process", max_tasks), _bytes(max_memory))
+        return cls(count, _count("number of tasks per process", max_tasks), _bytes(max_memory), processes is None)
+
+    def check_size(self) -> None:
+        """Call this if the app has regular functions. Coroutines need no choice, however many slots they have."""
+        if self.on_demand and self.processes > SLOTS:
+            raise PoolError(
+                f"{self.processes} slots could start {self.processes} child processes for the app's regular functions; "
+                "confirm that with --processes auto, or pass --threads to run them in threads, which cannot be killed "
+                "(DTASK_PROCESSES=auto or DTASK_PROCESSES=0)"
+            )
 
 
 def _count(what: str, value: int | str) -> int:
@@ -74,7 +91,7 @@ def _bytes(size: int | str) -> int:
     raise ValueError(f"invalid memory limit {size!r}; use a size with a unit, such as 500MB or 2GiB")
 
 
-def _cpu_count() -> int:
+def cpu_count() -> int:
     """The CPUs that this process may use, including a container's CPU limit."""
     affinity = getattr(os, "sched_getaffinity", None)
     count = len(affinity(0)) if affinity else os.cpu_count() or 1

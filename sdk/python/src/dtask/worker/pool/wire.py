@@ -18,7 +18,8 @@ START_FAILED = 1
 SAVE = 2
 PROGRESS = 3
 DONE = 4
-"""The value is the fields of the `Ending`, and the child's memory use if it exceeds the limit, or else 0."""
+"""The value has the fields of the `Ending`, the child's memory use if it exceeds the limit or else 0, whether the child
+has had subprocesses, and whether the handler has failed and left work running."""
 WAIT = 5
 """The handler has begun (1) or ended (-1) a wait for another task."""
 

@@ -13,7 +13,7 @@ from django.apps import apps
 from django.core.management.base import BaseCommand, CommandError
 
 from dtask.app import App
-from dtask.worker import Worker, forks, worker
+from dtask.worker import forks, worker
 
 _APP_PREFIX = "app_of_"
 # The options that `Worker` takes under the same name, with their type and help.
@@ -21,7 +21,7 @@ _WORKER_OPTIONS = {
     "access": (str, "Access file with a worker token, for a secured cluster"),
     "server": (str, "Comma-separated gRPC addresses of scheduler nodes [default: those of the backend]"),
     "slots": (int, "Maximum concurrent attempts [default: 16, or one per process]"),
-    "processes": (str, "Run tasks in this many child processes instead of threads; `auto` starts one per CPU"),
+    "processes": (str, "Permanent child processes, or `auto` for one per slot or CPU [default: up to 16, on demand]"),
     "max_tasks_per_process": (int, "Replace a child process after this many attempts"),
     "max_memory_per_process": (str, "Replace a child process that exceeds this size, for example 500MB"),
     "name": (str, "Worker name, recorded with each attempt [default: host name]"),
@@ -56,6 +56,7 @@ class Command(BaseCommand):  # type: ignore[misc]
         parser.add_argument("--queue", action="append", help="Queue to serve; repeatable [default: all of QUEUES]")
         for name, (kind, text) in _WORKER_OPTIONS.items():
             parser.add_argument(f"--{name.replace('_', '-')}", type=kind, help=text)
+        parser.add_argument("--threads", action="store_true", help="Run tasks in threads, which cannot be killed")
 
     def handle(self, *_: object, **options: Any) -> None:
         level = logging.WARNING if options["verbosity"] < 1 else logging.INFO
@@ -71,13 +72,17 @@ class Command(BaseCommand):  # type: ignore[misc]
         if backend.queues and (unknown := set(queues) - backend.queues):
             raise CommandError(f"the backend has no queue {min(unknown)!r}; add it to QUEUES in TASKS")
         given = {name: options[name] for name in _WORKER_OPTIONS}
+        if options["threads"]:
+            if given["processes"] is not None:
+                raise CommandError("--threads and --processes exclude each other; pass one of them")
+            given["processes"] = 0
         # The other option of the pair would otherwise come from the environment.
         if given["access"] or given["server"]:
             given |= {name: given[name] or backend.options.get(name) for name in ("access", "server")}
         served = queues or (None if os.environ.get("DTASK_QUEUE") else sorted(backend.queues))
         try:
-            configured = Worker(f"{__name__}:{_APP_PREFIX}{backend.alias}", queues=served, **given)
+            configured = worker.CommandWorker(f"{__name__}:{_APP_PREFIX}{backend.alias}", queues=served, **given)
         except (OSError, ValueError) as error:
             raise CommandError(str(error)) from None
-        if status := worker.run(configured):
+        if status := worker.run(configured, may_repeat=self._called_from_command_line):
             sys.exit(status)

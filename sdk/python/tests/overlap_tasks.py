@@ -1,0 +1,203 @@
+"""Handlers for test_overlaps.py, test_crashes.py and test_default_pool.py. Each writes to a file named after its task."""
+
+import asyncio
+import os
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import suppress
+from multiprocessing import get_context
+from pathlib import Path
+
+import dtask
+from dtask.worker import spawned
+from dtask.worker.pool import pool
+
+app = dtask.App(os.environ.get("APP_NAME", ""))
+threads, processes = ThreadPoolExecutor(8), ProcessPoolExecutor(1, get_context("spawn"))
+spawned.STUCK_AFTER = float(os.environ.get("STUCK_AFTER", spawned.STUCK_AFTER))
+pool.IDLE_MAX = float(os.environ.get("IDLE_MAX", pool.IDLE_MAX))
+# Longer than the grace period, so that the worker's attempt to interrupt the work fails.
+SLOW = 7
+
+
+def name() -> str:
+    return dtask.Context.current().task_id
+
+
+def note(file: str, word: object) -> None:
+    with open(file, "a") as trace:
+        print(word, file=trace)
+
+
+def script(file: str, seconds: float) -> str:
+    """Only the first try is slow."""
+    return f"echo start >> {file}; [ -e {file}.tried ] || {{ touch {file}.tried; sleep {seconds}; }}; echo end >> {file}"
+
+
+def write(file: str, seconds: float = SLOW) -> None:
+    """Stands for a slow database call, whose effect comes from outside Python."""
+    os.system(script(file, seconds))
+
+
+def patience(file: str) -> float:
+    return 60 if Path(f"{file}.tried").exists() else 1
+
+
+@app.task
+async def times_out_in_to_thread() -> None:
+    await asyncio.to_thread(write, name())
+
+
+@app.task
+async def times_out_in_an_executor() -> None:
+    await asyncio.get_running_loop().run_in_executor(threads, write, name())
+
+
+@app.task
+async def fails_beside_to_thread() -> None:
+    seconds = patience(name())
+    await asyncio.wait_for(asyncio.to_thread(write, name()), seconds)
+
+
+@app.task
+async def fails_beside_a_process_pool() -> None:
+    await asyncio.wrap_future(processes.submit(abs, 0))
+    seconds = patience(name())
+    await asyncio.wait_for(asyncio.wrap_future(processes.submit(write, name())), seconds)
+
+
+@app.task
+async def fails_beside_a_subprocess() -> None:
+    seconds = patience(name())
+    await asyncio.wait_for((await asyncio.create_subprocess_shell(script(name(), 3))).wait(), seconds)
+
+
+@app.task
+def function_fails_beside_an_executor() -> None:
+    seconds = patience(name())
+    threads.submit(write, name()).result(seconds)
+
+
+@app.task
+def function_fails_beside_a_subprocess() -> None:
+    seconds = patience(name())
+    subprocess.Popen(script(name(), 3), shell=True).wait(seconds)
+
+
+@app.task
+def function_fails_beside_a_thread() -> None:
+    seconds = patience(name())
+    (thread := threading.Thread(target=lambda file: (note(file, "start"), rest(file)), args=[name()])).start()
+    thread.join(seconds)
+    assert not thread.is_alive()
+
+
+def rest(file: str) -> None:
+    seconds = 0 if Path(f"{file}.tried").exists() else 3
+    Path(f"{file}.tried").touch()
+    time.sleep(seconds)
+    note(file, "end")
+
+
+@app.durable
+async def step_times_out(flow: dtask.Flow) -> None:
+    await flow.options(timeout="1s", retries=1, retry_delay=0).step("pay", write, name())
+
+
+@app.durable
+async def step_times_out_without_retries(flow: dtask.Flow) -> None:
+    await flow.options(timeout="1s").step("pay", write, name())
+
+
+@app.durable
+async def step_times_out_before_the_next(flow: dtask.Flow) -> None:
+    with suppress(dtask.Fail):
+        await flow.options(timeout="1s", retries=0).step("pay", write, name())
+    await flow.step("refund", write, name())
+
+
+@app.durable
+async def step_fails_before_the_next(flow: dtask.Flow) -> None:
+    with suppress(dtask.Fail):
+        await flow.options(retries=0).step("pay", fails_beside_to_thread)
+    await flow.step("refund", write, name())
+
+
+@app.task
+async def fails_permanently() -> None:
+    threads.submit(write, name())
+    raise dtask.Fail("declined")
+
+
+@app.task
+def function_fails_permanently() -> None:
+    threads.submit(write, name(), 3)
+    raise dtask.Fail("declined")
+
+
+@app.task
+async def leaves_a_subprocess() -> None:
+    note(name(), subprocess.Popen(["sleep", "200"]).pid)
+    raise dtask.Fail("declined")
+
+
+def hang_once(file: str) -> None:
+    note(file, "start")
+    if not Path(f"{file}.tried").exists():
+        Path(f"{file}.tried").touch()
+        ours, _theirs = socket.socketpair()
+        ours.recv(1)
+
+
+@app.task
+async def hangs() -> None:
+    await asyncio.to_thread(hang_once, name())
+
+
+@app.task
+def function_hangs() -> None:
+    hang_once(name())
+
+
+@app.durable
+async def step_hangs(flow: dtask.Flow) -> str:
+    try:
+        await flow.options(timeout="1s", retries=0).step("pay", hang_once, name())
+    except dtask.Fail as error:
+        return str(error)
+    return "repeated"
+
+
+async def wait_for(file: str) -> int:
+    note(name(), "start")
+    while not Path(file).exists():
+        await asyncio.sleep(0.05)
+    return os.getpid()
+
+
+app.task("waits")(wait_for)
+app.task("waits_once", delivery="at_most_once")(wait_for)
+
+
+@app.task
+def function_waits(file: str, leaves_a_subprocess: bool = False) -> int:
+    note(name(), subprocess.Popen(["sleep", "200"]).pid if leaves_a_subprocess else os.getpid())
+    while not Path(file).exists():
+        time.sleep(0.05)
+    return os.getpid()
+
+
+@app.task
+async def starts_subprocesses() -> None:
+    """One has an empty environment, one has lost its parent, and one is waited for by `os.system`."""
+    note(name(), subprocess.Popen(["/bin/sleep", "200"], env={}).pid)
+    run: Callable[[str], int] = os.system
+    await asyncio.to_thread(run, f"(sleep 200 & echo $! >> {name()}); echo $$ >> {name()}; exec sleep 200")
+
+
+if __name__ == "__main__":
+    asyncio.run(dtask.Worker(app).serve())
