@@ -23,7 +23,6 @@ DEFAULT_SERVER = "127.0.0.1:7100"
 # The name by which a cluster's own programs know its nodes, whatever their addresses are.
 NODE_NAME = "node.dtask.internal"
 MESSAGE_BYTES_MAX = 16 << 20
-_KEEPALIVE = (("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 5_000))
 
 
 @dataclass(frozen=True)
@@ -82,7 +81,7 @@ class Access:
         }
         return tuple((name, value) for name, value in said.items() if value)
 
-    def channel(self, server: str, library: Any = grpc, keepalive: Iterable[tuple[str, int]] = _KEEPALIVE) -> Any:
+    def channel(self, server: str, library: Any = grpc, keepalive: bool = True) -> Any:
         """A channel to one node; of `grpc.aio` if that is given."""
         options: list[tuple[str, Any]] = [
             ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
@@ -90,8 +89,9 @@ class Access:
             ("grpc.enable_http_proxy", 0),
             # A new channel tries at once, whatever an older one to the same node has met.
             ("grpc.use_local_subchannel_pool", 1),
-            *keepalive,
         ]
+        if keepalive:
+            options += [("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 5_000)]
         if not self.authority:
             return library.insecure_channel(server, options)
         options.append(("grpc.ssl_target_name_override", NODE_NAME))

@@ -21,15 +21,9 @@ CONNECT_WAIT = 1.0
 CONNECT_WAIT_MAX = 8.0
 # A new leader answers once it has woken.
 WELCOME_WAIT = 3.0
-# A frozen or lost node is noticed after 2 s, as by `dtask work`. Any byte from the node counts as a response, and a
-# node sends receipts during an upload, so a PING that waits behind a large message does not end the session.
-KEEPALIVE = (
-    ("grpc.keepalive_time_ms", 500),
-    ("grpc.keepalive_timeout_ms", 1_500),
-    # By default, gRPC pauses after 2 PINGs until it has sent data again.
-    ("grpc.http2.max_pings_without_data", 0),
-)
-# Behind a proxy that answers PINGs itself, only heartbeats show that the node is silent.
+# A node that has sent nothing for PROBE_AFTER gets an early heartbeat, and is given up after QUIET_MAX, as by
+# `dtask work`. gRPC's keepalive cannot do that: it fails a PING that waits behind data, even while bytes arrive.
+PROBE_AFTER, QUIET_MAX = 0.5, 2.0
 # Since the sending of the oldest unanswered heartbeat: another leader can be found before handlers are stopped.
 SILENCE_MAX = 4.0
 HEARTBEAT_MAX = 3.0
@@ -64,12 +58,11 @@ class Timeouts:
         """How long a heartbeat may stay unanswered, apart from the time for uploads."""
         self.went_silent = ""
         """The node whose silence ended the last session."""
-        self.was_uploading = ""
-        """The node whose last session ended during an upload."""
 
-    def keepalive(self, server: str) -> tuple[tuple[str, int], ...]:
-        """A proxy drops a node's receipts, so PINGs could end a slow upload again and again."""
-        return () if server == self.was_uploading else KEEPALIVE
+    @property
+    def quiet(self) -> float:
+        """How long the node may send nothing at all, apart from the time for an upload."""
+        return QUIET_MAX if self.silence == SILENCE_MAX else self.silence
 
     def welcomed(self, server: str, lease_seconds: float) -> None:
         """A node that went silent and still leads was only slow, for example to send a large payload."""
@@ -99,9 +92,10 @@ class Session:
         self._timeouts = timeouts
         self._write_by: float | None = None
         self._access = access
-        self._channel = access.channel(server, grpc.aio, timeouts.keepalive(server))
+        # A keepalive ping would time out behind a large result. Heartbeats detect a dead connection.
+        self._channel = access.channel(server, grpc.aio, keepalive=False)
         self._call: Any = None
-        self._beat_at = 0.0
+        self._beat_at = self._heard_at = self._ticked_at = 0.0
         self._every = HEARTBEAT_MAX
         self._wake = asyncio.Event()
 
@@ -137,6 +131,7 @@ class Session:
         self._timeouts.welcomed(self.server, frame.welcome.lease_ttl_ms / 1000)
         self._every = min(max(frame.welcome.heartbeat_ms / 1000, 0.1), HEARTBEAT_MAX)
         self._beat_at = self.answered + self._every
+        self._heard_at = self._ticked_at = lease.now()
         return frame.welcome  # type: ignore[no-any-return]
 
     async def _connect(self) -> None:
@@ -156,7 +151,7 @@ class Session:
                 if lease.now() >= retry_at:
                     retry_at = lease.now() + CONNECT_WAIT
                     for server in {self.server, *self._access.servers}:
-                        channel = self._access.channel(server, grpc.aio, self._timeouts.keepalive(server))
+                        channel = self._access.channel(server, grpc.aio, keepalive=False)
                         attempts[asyncio.create_task(_is_ready(channel))] = (server, channel)
             raise Parted("cannot connect")
         finally:
@@ -168,6 +163,7 @@ class Session:
         """Hands over each frame until the stream ends, which is an exception."""
         try:
             while (frame := await self._call.read()) is not grpc.aio.EOF:
+                self._heard_at = lease.now()
                 hear(frame)
         except (grpc.RpcError, asyncio.InvalidStateError) as error:
             raise Parted(_why(error)) from None
@@ -217,16 +213,20 @@ class Session:
     def tick(self) -> None:
         """Notices time: a heartbeat that is due, a leader that has gone silent."""
         now = lease.now()
+        # While this event loop is blocked, it can neither ask nor listen.
+        if (pause := now - self._ticked_at) > PROBE_AFTER / 2:
+            self._heard_at = min(self._heard_at + pause, now)
+        self._ticked_at, quiet = now, now - self._heard_at
+        if quiet >= PROBE_AFTER and not self.unanswered:
+            self._beat_at = now
         deadline = self.unanswered[0].deadline if self.unanswered else self._write_by
-        if deadline is not None and now > deadline:
+        if (deadline is not None and now > deadline) or quiet > self._timeouts.quiet + self.uplink.frame_seconds:
             self._timeouts.went_silent = self.server
             raise Parted("the node stopped responding to heartbeats")
         if now >= self._beat_at:
             self.wake()
 
     async def close(self) -> None:
-        if self.id:
-            self._timeouts.was_uploading = self.server if self.uplink.transfer_seconds > 1 else ""
         if self._call is not None:
             self._call.cancel()
         await self._channel.close()
