@@ -46,7 +46,13 @@ def helper():
 
 @app.on_load
 def load():
-    registry["loaded"] = subprocess.Popen(SLEEP)
+    # It ends with the process that has started it.
+    registry["loaded"] = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
+
+
+@app.task
+def helper_pid():
+    return registry["loaded"].pid
 
 
 @app.task

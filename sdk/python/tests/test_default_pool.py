@@ -54,6 +54,14 @@ def test_idle_child_stays_for_the_subprocess_of_a_successful_attempt(dtask_sched
         assert is_alive(int(trace(worker, job)[0]))
 
 
+def test_failure_spares_a_child_whose_only_subprocess_is_from_on_load(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
+    with start(dtask_scheduler, tmp_path, "-m", "dtask", "work", "stopping_tasks:app") as worker:
+        helper = worker.submit("helper_pid").result(30)
+        with pytest.raises(dtask.TaskFailed, match="unexpected argument"):
+            worker.submit("helper_pid", {"wrong": 1}).result(30)
+        assert worker.submit("helper_pid").result(30) == helper and is_alive(helper)
+
+
 def test_more_slots_for_regular_functions_need_a_choice(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
     with start(dtask_scheduler, tmp_path, *COMMAND, "--slots", "17") as worker:
         assert worker.process.wait(30) == 1

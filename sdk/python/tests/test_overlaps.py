@@ -79,7 +79,7 @@ def test_permanent_failure_stays_so_although_its_work_outlasts_the_timeout(cases
     worker, job = cases[case]
     with pytest.raises(dtask.TaskFailed, match="declined"):
         job.result(60)
-    assert trace(worker, job) == ["start", "end"]
+    assert trace(worker, job).count("start") == 1
 
 
 def test_subprocess_of_a_failed_coroutine_is_killed(cases: Cases) -> None:

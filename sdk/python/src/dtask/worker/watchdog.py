@@ -161,7 +161,7 @@ def _ends(groups: set[int], kill_marked: Callable[[], bool]) -> bool:
 
 def _kill_marked(worker: int, group: int, mark: int) -> bool:
     """Kills the worker's descendants in its process group, and returns whether there were any."""
-    found = [pid for pid, _, its_group in processes() if its_group == group and pid != worker and has_mark(pid, mark)]
+    found = [pid for pid in members(group) - {worker} if has_mark(pid, mark)]
     for pid in found:
         with suppress(ProcessLookupError, PermissionError):
             os.kill(pid, signal.SIGKILL)
@@ -179,9 +179,14 @@ def kill_group(group: int) -> bool:
     return not (_kill(group) and _lives(group))
 
 
-def has_subprocesses(leader: int) -> bool:
-    """Whether a process group has members besides its leader. True where that cannot be checked."""
-    return _lives(leader, ignored=leader)
+def has_subprocesses(leader: int, ignored: Iterable[int] = ()) -> bool:
+    """Whether a process group has members besides its leader and `ignored`. True where that cannot be checked."""
+    return bool(members(leader) - {leader, *ignored}) or not _has_proc()
+
+
+def members(group: int) -> set[int]:
+    """The living processes of a group."""
+    return {pid for pid, _, its_group in processes() if its_group == group}
 
 
 def _kill(group: int) -> bool:
@@ -196,10 +201,9 @@ def _kill(group: int) -> bool:
     return True
 
 
-def _lives(group: int, ignored: int = 0) -> bool:
+def _lives(group: int) -> bool:
     """Whether more is left of the group than dead processes that nobody has asked for yet."""
-    found = any(its_group == group and pid != ignored for pid, _, its_group in processes())
-    return found or not _has_proc()
+    return bool(members(group)) or not _has_proc()
 
 
 def _has_proc() -> bool:

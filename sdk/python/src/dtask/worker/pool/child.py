@@ -91,7 +91,7 @@ class Child:
         signal.signal(signal.SIGTERM, self._on_sigterm)
         self._streams.capture_logging()
         spawned.install()
-        self._send(wire.READY, None)
+        self._send(wire.READY, _has_spawned())
         with forks.separated():
             while request := wire.read(self._requests):
                 try:

@@ -160,6 +160,7 @@ class Pool:
         attempt = process.attempt
         if kind == wire.READY and not process.retired:
             process.ready, process.kill_at, self._failing_since = True, NEVER, NEVER
+            process.helpers = watchdog.members(process.pid) if value else set()
             self._release(process)
         elif kind == wire.START_FAILED:
             process.start_error, process.kill_at = value, lease.now() + INTERRUPT_BEFORE_KILL
@@ -183,7 +184,7 @@ class Pool:
             process.has_spawned = True
             process.replace_output()
         stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
-        if stopped or has_work or (spawned and not ending.succeeded and watchdog.has_subprocesses(process.pid)):
+        if stopped or has_work or (not ending.succeeded and process.has_leftovers()):
             # The handler's threads and subprocesses must be dead before the task is retried.
             process.ending, attempt.ending = ending, None if stopped else ending
             return self._retire(process)
@@ -238,7 +239,7 @@ class Pool:
         for process in [it for it in self._idle if now >= it.idle_since + IDLE_MAX]:
             process.idle_since = now
             is_spare = sum(it.ready and not it.retired for it in self._processes) > self._minimum
-            if is_spare and not (process.has_spawned and watchdog.has_subprocesses(process.pid)):
+            if is_spare and not process.has_leftovers():
                 self._idle.remove(process)
                 self._retire(process)
 

@@ -34,6 +34,8 @@ class Process:
         self.start_error = ""
         self.tasks_done = 0
         self.has_spawned = False
+        self.helpers: set[int] = set()
+        """The processes that the import of the app has started. They belong to no attempt."""
         self.idle_since = NEVER
         self.attempt: Attempt | None = None
         self.ending: Ending | None = None
@@ -192,6 +194,10 @@ class Process:
             return False
         self._read_replies()
         return True
+
+    def has_leftovers(self) -> bool:
+        """Whether a process that an attempt has started is still running."""
+        return self.has_spawned and watchdog.has_subprocesses(self.pid, self.helpers)
 
     def is_cleaning_up(self) -> bool:
         """Whether a handler that stopped when asked has left subprocesses. They may run until its attempt is killed."""
