@@ -21,6 +21,7 @@ from dtask.errors import (
     Invalid,
     NotFound,
     OutcomeUnknown,
+    ResultInexact,
     ResultRefused,
     Retry,
     StoreError,
@@ -30,7 +31,6 @@ from dtask.errors import (
     TimedOut,
     Unreachable,
     ValueRefused,
-    ValueWarning,
 )
 from dtask.events import Event
 from dtask.graph import Workflow, WorkflowStep, step, steps
@@ -51,7 +51,7 @@ __all__ = [
     "Fail", "FieldError", "Invalid", "NotFound", "OutcomeUnknown", "Run", "Step", "Submitted", "Task", "TaskCancelled",
     "TaskFailed", "TaskFunction", "Unreachable", "Upstream", "Worker", "call", "step", "steps",
     "ScheduleChange", "Submission", "SyncFailed", "Workflow", "WorkflowStep",
-    "ResultRefused", "UsageWarning", "ValueRefused", "ValueWarning",
+    "ResultInexact", "ResultRefused", "UsageWarning", "ValueRefused",
     "AsyncQueue", "BulkResult", "Event", "Outcome", "Progress", "Queue", "QueueCounts", "Retry", "WorkerInfo",
     "Child", "Done", "Flow", "JournalChange", "Suspended", "TimedOut", "idempotency_key",
     "StoreError",

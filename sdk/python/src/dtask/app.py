@@ -16,10 +16,11 @@ from dtask.client import AsyncClient, Client, SubmitMiddleware
 from dtask.context import Context
 from dtask.durable.flow import Flow
 from dtask.durable.signature import DurableSignature
+from dtask.errors import ValueRefused
 from dtask.loading import Loader
 from dtask.model import Task
 from dtask.retry_rules import Exceptions
-from dtask.spec import Call, Options, ScheduleOptions, fields, override
+from dtask.spec import Call, Options, ScheduleOptions, deferred, fields, override
 from dtask.spec import warn_about_namespace, warn_about_replaced
 from dtask.task import Signature
 from dtask.times import Duration
@@ -55,8 +56,9 @@ class App:
 
     An app that declares schedules needs a `name` that no other app in the cluster or namespace has.
 
-    With `exact_values`, an argument, result or saved value that would arrive as another type is an error instead of
-    a warning, and a datetime keeps its ZoneInfo.
+    An argument or saved value that would arrive changed is refused, and reading such a result raises.
+    `exact_values=False` sends plain JSON without that check. With `exact_values=True`, an int also stays an int if
+    it is annotated as a float.
 
     `on_finish` and `on_failure` are the hooks of each task that sets no other one and is not itself a hook. Pass the
     type of one of the app's tasks, or assign its function to the attribute later.
@@ -71,7 +73,7 @@ class App:
         *,
         server: str | Iterable[str] | None = None,
         access: str | os.PathLike[str] | None = None,
-        exact_values: bool = False,
+        exact_values: bool | None = None,
         on_finish: TaskFunction[..., Any, Any] | Call[Any] | str | None = None,
         on_failure: TaskFunction[..., Any, Any] | Call[Any] | str | None = None,
         store: Store | None = None,
@@ -303,8 +305,13 @@ class TaskFunction(Generic[P, Returned, R]):
     def call(self, *arguments: P.args, **named: P.kwargs) -> Call[R]:
         """A call that is not made yet: for `client.submit`, `client.submit_many` and `client.schedule`."""
         signature, when = self.signature, self._when or None
-        payload, durable = signature.payload(arguments, named), signature.is_durable
-        return Call(self.type, payload, self._options, signature.result, (), when, self.app, durable=durable)
+        try:
+            payload, refusal = signature.payload(arguments, named), None
+        except ValueRefused as error:
+            refusal = deferred(error)
+            payload = signature.unchecked.payload(arguments, named)
+        options, durable = self._options, signature.is_durable
+        return Call(self.type, payload, options, signature.result, (), when, self.app, durable=durable, _refusal=refusal)
 
     def options(
         self,

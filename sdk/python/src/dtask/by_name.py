@@ -8,9 +8,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
-from dtask import hooks
+from dtask import hooks, values
 from dtask.notices import warn_once
 from dtask.task_fields import StepOptions
+from dtask.values.forms import is_json
 
 if TYPE_CHECKING:
     from dtask.app import App, TaskFunction
@@ -23,9 +24,15 @@ def register(function: TaskFunction[..., Any, Any]) -> None:
     _functions.setdefault(function.type, WeakSet()).add(function)
 
 
-def payload(type: str, positional: tuple[Any, ...], named: Mapping[str, Any]) -> bytes:
+def payload(type: str, positional: tuple[Any, ...], named: dict[str, Any], *, is_checked: bool = True) -> bytes:
     """A payload has its arguments by name, so positional ones need the function's signature."""
-    found = {it.signature.payload(positional, named) for it in _functions.get(type, ())}
+    with suppress(RecursionError):
+        if not positional and is_json(named):
+            return values.to_json(named) if named else b""
+    signatures = [it.signature if is_checked else it.signature.unchecked for it in _functions.get(type, ())]
+    found = {it.payload(positional, named) if positional else it.encode(dict(named)) for it in signatures}
+    if len(found) != 1 and not positional:
+        return values.to_unknown_reader(named) if is_checked else values.to_json(named)
     if len(found) != 1:
         problem = "has several declarations of it" if found else "does not declare it"
         raise TypeError(

@@ -59,7 +59,9 @@ class Upstream:
                 "the upstream result was not passed to this attempt, for example because it is too large; "
                 f"read it with client.output({self.execution})"
             )
-        return None if self.text is None else values.from_result(self.text.encode())
+        if self.text is None:
+            return None
+        return values.from_result(self.text.encode(errors="surrogateescape"), self.name)
 
     @overload
     def result(self, client: Client) -> Any: ...
@@ -77,7 +79,7 @@ class Upstream:
 
 def _unowned_guard(annotation: Any) -> Guard:
     """For a context that a test has made and passes to a function directly."""
-    return Guard(Context.save, "saved", annotation, exact=False)
+    return Guard(Context.save, "saved", annotation, exact=None)
 
 
 class Context:
@@ -239,7 +241,7 @@ class Context:
         ended = values.from_json(self._upstreams) or {}
         for it in ended.values() if PREFIX in self._upstreams else ():
             if is_reference(output := (it.get("output") or "").encode()):
-                it["output"] = self._lazy(output).get().decode(errors="replace")
+                it["output"] = self._lazy(output).get().decode(errors="surrogateescape")
         return {
             name: Upstream(
                 it["status"], it.get("execution"), it.get("output"), name, it.get("error", ""), it.get("error_class", "")

@@ -64,21 +64,13 @@ class TimedOut(Fail):
 class ValueRefused(TypeError, ValueError):
     """An argument or saved value would not arrive unchanged, so nothing was sent. The message names the field."""
 
-    def __init__(self, message: str, *, _is_unreadable: bool = False) -> None:
-        super().__init__(message)
-        self._is_unreadable = _is_unreadable
-
 
 class ResultRefused(Fail):
-    """A handler has returned `value`, which would not arrive unchanged. The attempt fails without a retry."""
+    """A durable function has returned `value`, which would not arrive unchanged. The attempt fails without a retry."""
 
     def __init__(self, message: str, value: object = None) -> None:
         super().__init__(message)
         self.value = value
-
-
-class ValueWarning(UserWarning):
-    """A value arrives as another type. `App(exact_values=True)` makes this an error."""
 
 
 @dataclass(frozen=True)
@@ -163,6 +155,14 @@ class StoreError(DTaskError):
     """
 
     remedy = "Check that all clients and workers have the same store, that it works, and that it still has the value."
+
+
+class ResultInexact(DTaskError):
+    """A task has succeeded, but reading its result would change the value. An attempt that it ends is not retried."""
+
+    remedy = "Correct the handler's return annotation or its result. `output` has what the task has stored."
+    output = b""
+    """The nearest JSON of the result, or a command's bytes. Empty if the result has no JSON form."""
 
 
 class _ResendDenied(OutcomeUnknown, Denied):

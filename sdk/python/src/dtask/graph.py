@@ -132,6 +132,7 @@ def step(
         raise TypeError(f"step {name!r} is a workflow, and workflows cannot be nested; add its steps to the outer one")
     if call.durable:
         raise TypeError(f"step {name!r} is durable, and a workflow's steps cannot be; submit it as a task of its own")
+    call._check_values()
     function = call.app.tasks.get(call.type) if call.app else None
     declared: Mapping[str, Any] = function._options if function else {}
     own = by_name.resolve(call, None, options).merged({})
@@ -174,9 +175,7 @@ def final_steps(steps: Sequence[t.Step]) -> list[str]:
     return [step.name for step in regular if step.name not in upstream]
 
 
-async def result(
-    words: Words, states: Mapping[str, Step], workflow: Call[Any], read: Callable[[bytes], Any] = values.from_result
-) -> Any:
+async def result(words: Words, states: Mapping[str, Step], workflow: Call[Any], read: Callable[[bytes], Any]) -> Any:
     """The result of a workflow run that has succeeded. A final step that was skipped has the result None."""
     calls = workflow.calls if isinstance(workflow, Workflow) else {}
     results: dict[str, Any] = {}
@@ -213,7 +212,7 @@ async def upstream_result(words: Words, upstream: Upstream) -> Any:
         ran.append(t.Step(name=name, after=row["after"], on_upstream_failure=policies.get(name)))
         task_id = row["task_id"] and f"{upstream.name}~{upstream.execution}~{name}"
         states[name] = Step(row["status"], row["reason"], task_id, row.get("execution_id"))
-    return await result(words, states, Call("steps", steps=ran))
+    return await result(words, states, Call("steps", steps=ran), lambda it: values.from_result(it, upstream.name))
 
 
 def is_step_table(output: Any, execution: int | None) -> bool:

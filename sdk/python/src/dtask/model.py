@@ -49,7 +49,7 @@ class Progress:
 
     @classmethod
     def of(cls, progress: t.Progress | AttemptProgress) -> Progress:
-        return cls(progress.percent, progress.note, values.from_result(progress.data))
+        return cls(progress.percent, progress.note, values.from_stored(progress.data))
 
 
 @dataclass(frozen=True)
@@ -115,7 +115,7 @@ class JournalChange:
 
     @classmethod
     def of(cls, it: task_pb2.JournalChange, loaded: bytes | None = None) -> JournalChange:
-        value = values.from_result(it.value if loaded is None else loaded)
+        value = values.from_stored(it.value if loaded is None else loaded)
         due_at = times.moment(it.due_at) if it.HasField("due_at") else None
         return cls(times.moment(it.at), it.name, it.kind, it.action, value, it.error, due_at, it)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal
@@ -11,8 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from dtask import graph, values
 from dtask.blobs.references import is_reference, load
 from dtask.context import Upstream, current
-from dtask.errors import Fail, exception_name
-from dtask.notices import log
+from dtask.errors import Fail, ResultInexact, exception_name
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
@@ -23,6 +23,10 @@ if TYPE_CHECKING:
 
 _SAME_NAMES = ("task_id", "type", "status", "reason", "error", "queue", "run", "attempts", "tags")
 _OPTIONAL_NAMES = ("namespace", "error_class")
+
+
+class _ArgumentsMismatch(Fail):
+    """The payload of the task that has ended does not fit the annotations of this process."""
 
 
 @dataclass(frozen=True)
@@ -91,17 +95,16 @@ class Outcome:
     def arguments(self) -> Any:
         """The arguments by parameter name, including defaults, decoded by their annotations.
 
-        An argument is plain JSON if it does not fit, or if the app lacks the task. A payload that does not fit is
-        logged, and gets no defaults, because it may be meant for another version of the function.
+        They are plain JSON if the app lacks the task. Raises Fail if they do not fit its function.
         """
         body = self._fetch("payload", self._fetch_payload) if self.payload_text is None else self.payload_text.encode()
         if signature := self._signature():
             try:
                 return signature.with_defaults(signature.decode(body))
             except Exception as error:
-                log.warning("the arguments of task %s do not fit, so some may be plain JSON: %s", self.task_id, error)
-                return signature.decode_leniently(body)
-        return values.from_result(body) if body else {}
+                problem = f"cannot decode the arguments of task {self.task_id}: {error}"
+                raise _ArgumentsMismatch(f"{problem}; read them from outcome.payload_text") from None
+        return values.from_stored(body) if body else {}
 
     @cached_property
     def result(self) -> Any:
@@ -112,7 +115,7 @@ class Outcome:
             words, upstream = self._words(), Upstream(self.status, self.execution, self.result_text, self.full_id)
             return words.block(graph.upstream_result(words, upstream))
         output = self._fetch("result", self._fetch_result) if self.result_text is None else self.result_text.encode()
-        value = values.from_result(output, self.type)
+        value = values.from_result(output, self.task_id, self.type)
         if graph.is_step_table(value, self.execution):
             raise Fail(
                 f"task {self.task_id} is a broadcast and has one result per worker; "
@@ -123,7 +126,10 @@ class Outcome:
 
     async def load(self) -> Outcome:
         """Fetches large values in a thread, so that reading `arguments` or `result` does not block the event loop."""
-        await asyncio.to_thread(lambda: (self.arguments, self.result))
+        for name in ("arguments", "result"):
+            # A hook may need only one of them, so such an error is left to its reader.
+            with suppress(_ArgumentsMismatch, ResultInexact):
+                await asyncio.to_thread(getattr, self, name)
         return self
 
     def _signature(self) -> Signature | None:

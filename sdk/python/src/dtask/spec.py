@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from dtask import by_name, hooks, values
+from dtask.errors import ValueRefused
 from dtask.notices import warn_once
 from dtask.option_values import converter, named
 from dtask.task_fields import FIELDS
@@ -42,6 +43,8 @@ class Call(Generic[R]):
     app: App | None = field(default=None, compare=False, repr=False)
     durable: bool = field(default=False, repr=False, kw_only=True)
     _is_by_name: bool = field(default=False, compare=False, repr=False, kw_only=True)
+    _refusal: str | None = field(default=None, compare=False, repr=False, kw_only=True)
+    """Why no task may be created from the call. See `deferred`."""
 
     def __post_init__(self) -> None:
         # The calls of a function share this dict, and an iterator would be empty for all but the first of them.
@@ -60,6 +63,7 @@ class Call(Generic[R]):
 
     def spec_with(self, id: str, options: Mapping[str, Any]) -> t.TaskSpec:
         """The protocol's form, with `options` instead of the call's own."""
+        self._check_values()
         given = fields(hooks.resolve(self._hook_app(), self.type, options))
         if self.durable:
             given["durable"] = True
@@ -75,6 +79,10 @@ class Call(Generic[R]):
             warn_about_replaced(self.type, self.options, options)
         return spec
 
+    def _check_values(self) -> None:
+        if self._refusal is not None:
+            raise ValueRefused(self._refusal)
+
     def _hook_app(self) -> App | None:
         """The app whose hooks the task gets."""
         return self.app
@@ -82,6 +90,19 @@ class Call(Generic[R]):
     def merged(self, given: Mapping[str, Any]) -> dict[str, Any]:
         """The `id`, `at`, `delay` and options of a submit. Values in `given` take precedence unless they are None."""
         return override({**self.options, **self.when} if self.when else self.options, given)
+
+
+def deferred(refusal: ValueRefused) -> str:
+    """Raises the refusal of an argument, unless a durable function is running.
+
+    Its journal may have recorded the call without exact values, so there only a new task is refused.
+    """
+    # That module imports this one.
+    from dtask.context import current
+
+    if (context := current.get()) is None or context._flow is None:
+        raise refusal
+    return str(refusal)
 
 
 def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
@@ -155,6 +176,9 @@ def call(type: str, *positional: Any, **arguments: Any) -> Call[Any]:
     The client of an app that declares the type adds the declared options. Otherwise the cluster's defaults apply: the
     queue "default" and 3 retries. Positional arguments require a declaration in this process.
     """
-    if positional:
-        return Call(type, by_name.payload(type, positional, arguments), _is_by_name=True)
-    return Call(type, values.to_json(arguments) if arguments else b"", _is_by_name=True)
+    try:
+        payload, refusal = by_name.payload(type, positional, arguments), None
+    except ValueRefused as error:
+        refusal = deferred(error)
+        payload = by_name.payload(type, positional, arguments, is_checked=False)
+    return Call(type, payload, _is_by_name=True, _refusal=refusal)

@@ -21,7 +21,7 @@ from dtask.option_values import arguments_by_name
 from dtask.outcome import Outcome
 from dtask.retry_rules import Action, Exceptions, RetryRules, causes, error_text, matches, members
 from dtask.transport import finish
-from dtask.values import forms
+from dtask.values import forms, results
 from dtask.values.codecs import undefined
 from dtask.values.guard import Guard
 
@@ -61,7 +61,7 @@ class Signature:
         self,
         function: Callable[..., Any],
         chain: Sequence[middleware.Middleware[Context]] = (),
-        exact: bool = False,
+        exact: bool | None = None,
         *,
         app: App | None = None,
         retry_on: Exceptions | None = None,
@@ -161,7 +161,7 @@ class Signature:
 
     @cached_property
     def _result(self) -> Guard:
-        return Guard(self.function, "result", self._annotations.get("return", Any), self.exact, optional_reader=True)
+        return Guard(self.function, "result", self._annotations.get("return", Any), self.exact)
 
     @cached_property
     def result(self) -> values.Reader:
@@ -173,6 +173,11 @@ class Signature:
         _ = self._guards, self._more, self._required, self.result
         if self.is_async:
             middleware.require_async(self.middleware, f"the async task {self.function.__qualname__}")
+
+    @cached_property
+    def unchecked(self) -> Signature:
+        """The same function without exact values."""
+        return type(self)(self.function, exact=False)
 
     def payload(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> bytes:
         """The payload of a call; TypeError if the function could not be called like that."""
@@ -186,7 +191,7 @@ class Signature:
             given.update(named)
             # The arguments are in the order of the parameters, as `bind` has them, so equal calls have equal payloads.
             if len(given) == len(arguments) + len(named) and self._required <= given.keys() <= self._guards.keys():
-                return self._encode({name: given[name] for name in self._guards if name in given})
+                return self.encode({name: given[name] for name in self._guards if name in given})
         bound = self._public.bind(*arguments, **named).arguments
         for one in self._public.parameters.values():
             if one.kind is one.VAR_KEYWORD:
@@ -196,9 +201,10 @@ class Signature:
                 bound.update(more)
             elif one.name == self._rest and one.name in bound:
                 bound[one.name] = list(bound[one.name])
-        return self._encode(bound)
+        return self.encode(bound)
 
-    def _encode(self, arguments: dict[str, Any]) -> bytes:
+    def encode(self, arguments: dict[str, Any]) -> bytes:
+        """The payload of arguments by parameter name. It consumes the dict."""
         if not arguments:
             return b""
         guards, more = self._guards, self._more
@@ -251,18 +257,6 @@ class Signature:
             raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: the function takes no arguments")
         return {}
 
-    def decode_leniently(self, body: bytes) -> Any:
-        """The arguments in a payload that `decode` refuses. A part that does not fit stays plain JSON."""
-        found = values.from_result(body)
-        found = {} if found is None else found
-        if type(found) is not dict:
-            return found
-        for name, value in found.items():
-            if guard := self._guards.get(name, self._more):
-                with suppress(Exception):
-                    found[name] = guard.read(value)
-        return found
-
     def with_defaults(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Adds copies of the defaults. One without a JSON form is left out, because it could not be submitted again."""
         for name, it in self._public.parameters.items():
@@ -295,38 +289,32 @@ class Signature:
             return self.function(*positional, **named)
         return self.function(**self.arguments(context))
 
-    def _output(self, value: Any, encode: Callable[[Any], bytes] | None = None) -> bytes:
-        """The JSON of a result. The function has done its work by now, so a failure here must not repeat it."""
+    def _output(self, value: Any) -> bytes:
+        """The stored form of a result. The function has done its work by now, so a failure here must not repeat it."""
         try:
-            return (encode or self._result.encode)(value)
+            return self._result.encode(value)
         except Exception as error:
-            raise ResultRefused(str(error), value) from None
+            # A durable function's work is in its steps, so a retry of the corrected code repeats none of it.
+            if self.is_durable:
+                raise ResultRefused(str(error), value) from None
+            return results.inexact(str(error), value)
 
     async def _wrapped(self, context: Context) -> bytes:
-        """Runs the function inside its middleware, and returns the JSON of the result."""
+        """Runs the function inside its middleware, and returns the stored form of the result."""
         returned = []
 
         async def handler() -> Any:
             returned.append(await self._invoke(context) if self.is_async else self._invoke(context))
-            # Without exact values, middleware receives even a result that is refused, because it may convert it.
-            if self.exact:
+            if self.is_durable and self.exact is not False:
                 self._output(returned[-1])
             return returned[-1]
 
-        async def refused() -> Any:
-            raise refusal
-
         value = await middleware.wrap(self.middleware, context, handler, blocking=not self.is_async)
-        # The function's annotation does not describe a result that middleware has replaced.
-        is_own = any(value is one for one in returned)
-        try:
-            return self._output(value, None if is_own else lambda it: values.to_json(it, "result of the middleware"))
-        except ResultRefused as error:
-            refusal = error
-        # The middleware has seen a success, so it runs once more, without the handler, to see the failure.
-        with suppress(Exception):
-            await middleware.wrap(self.middleware, context, refused, blocking=not self.is_async)
-        raise refusal
+        # The function's annotation need not describe a result that middleware has replaced.
+        with suppress(values.WrongValue, RecursionError):
+            if not any(value is one for one in returned) and forms.is_json(value):
+                return forms.encode(value)
+        return self._output(value)
 
     @property
     def _store(self) -> Store | None:

@@ -10,6 +10,7 @@ import warnings
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
@@ -33,6 +34,7 @@ from dtask.spec import Call, Options, R, ScheduleOptions, warn_about_namespace
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
+from dtask.values.results import exact
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -98,7 +100,7 @@ class Submitted(Generic[R]):
 
     def read(self, output: bytes) -> R:
         call = self._call
-        value = values.from_json(output) if call.app else values.from_result(output, call.type)
+        value = values.from_json(exact(output, self.id)) if call.app else values.from_result(output, self.id, call.type)
         return call.reader(value)  # type: ignore[no-any-return]
 
     def __repr__(self) -> str:
@@ -242,7 +244,8 @@ class Words(Operations):
             # The holder of a unique key may have other steps.
             stored = await self._get(task.id)
             task = Submitted(self, task.id, False, replace(task._call, steps=stored.steps))
-        return await self._result(task, timeout, values.from_result if task._call.steps else task.read)
+        read = partial(values.from_result, task_id=task.id) if task._call.steps else task.read
+        return await self._result(task, timeout, read)
 
     async def result_text(self, id: str, timeout: Duration | None = None) -> str:
         """Like `result`, but returns text, such as a command's output: a JSON string's content, or else as stored."""
@@ -250,7 +253,7 @@ class Words(Operations):
         if stored.steps and len(graph.final_steps(stored.steps)) != 1:
             raise TypeError(f"workflow {id} has no single final step; pass the task_id of a step from client.steps(id)")
         task: Submitted[str] = Submitted(self, id, False, Call(stored.type, steps=stored.steps))
-        return await self._result(task, timeout, values.text_of) or ""
+        return await self._result(task, timeout, partial(values.text_of, task_id=id)) or ""
 
     async def _result(self, task: Submitted[R], timeout: Duration | None, read: Callable[[bytes], R]) -> R:
         answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=True), timeout)
@@ -386,7 +389,7 @@ class Words(Operations):
     async def output(self, execution: int) -> Any:
         """What one attempt returned, as plain JSON values."""
         found = await self._call("GetExecution", w.GetExecutionRequest(id=execution), t.Execution)
-        return values.from_result(await self._blobs.load(found.output))
+        return values.from_result(await self._blobs.load(found.output), found.task_id)
 
     async def logs(self, id: str, *, run: int | None = None, follow: bool = False) -> AsyncIterator[str]:
         """What the latest attempt has printed, in pieces; with `follow` also what it is going to."""
@@ -413,7 +416,7 @@ class Words(Operations):
 
     async def _run_payload(self, id: str, payload: Any) -> bytes:
         """The payload for one run of an existing task."""
-        body = b"" if payload is None else values.to_json(payload)
+        body = b"" if payload is None else values.to_unknown_reader(payload)
         if self._store is None or not needs_store(body) or (await self._get(id)).type in BUILT_IN_TYPES:
             return body
         return await self._blobs.save(body)
@@ -434,7 +437,7 @@ class Words(Operations):
         `if_waiting`, Conflict is raised instead of keeping it. Returns "repeated" if the event had been sent already:
         with the same `key` in the last hour, or by this call before a response was lost.
         """
-        body = b"" if value is None else await self._blobs.save(values.to_json(value, "event value"))
+        body = b"" if value is None else await self._blobs.save(values.to_unknown_reader(value, "event value"))
         request = w.SendEventRequest(id=id, name=name, value=body, run=run)
         request.if_waiting = named("if_waiting", flag, if_waiting)
         request.request_id = str(uuid.uuid4()) if key is None else named("key", nonempty, key)

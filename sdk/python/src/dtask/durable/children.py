@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import copy
 import hashlib
+import re
 from collections.abc import AsyncIterator, Iterable, Mapping, MutableSequence, MutableSet, Sequence
 from dataclasses import replace
 from itertools import islice
@@ -28,14 +29,15 @@ from dtask.durable.replay import (
     succeeded,
     wait_ms,
 )
-from dtask.errors import STORE_ADVICE, TaskFailed, TimedOut, task_failure
+from dtask.errors import STORE_ADVICE, ResultInexact, TaskFailed, TimedOut, task_failure
 from dtask.roles import role_of
 from dtask.spec import Call, fields
 from dtask.times import Duration
 from dtask.v1 import types_pb2 as t
 from dtask.v1 import worker_pb2 as w
-from dtask.values import Reader, from_result
+from dtask.values import Reader, from_result, from_stored
 from dtask.values.guard import Guard
+from dtask.values.results import exact
 
 if TYPE_CHECKING:
     from dtask.app import App
@@ -47,6 +49,7 @@ MAP_ITEMS_MAX, CANDIDATES_MAX, PAYLOAD_BYTES_MAX = 100_000, 99, 1 << 20
 _WRITE_ENTRIES_MAX, _WRITE_BYTES = 1_000, 1 << 20
 # A map lets the worker's other coroutines, such as its heartbeat, run after this many items.
 _ITEMS_PER_TURN = 1_000
+_ZONE = re.compile(rb'(?<=[+-]\d\d:\d\d)\[[\w/+-]+\](?=")')
 _REFUSED_OPTIONS = {
     *("id", "name", "at", "delay", "broadcast", "overlap", "postpone_max", "unique", "unique_for", "after_task"),
     *("notify", "traceparent", "tracestate", "hook_queue", "hook_retries", *hooks.OPTIONS),
@@ -86,7 +89,7 @@ class Children:
     async def start(self, name: str, call: Call[T], any_input: bool) -> Child[T]:
         named = self._replay.name(name, w.ENTRY_KIND_CHILD)
         _check_call(name := named.full, call)
-        entry = self._replay.take_matching(named, fingerprint := _fingerprint(call, any_input))
+        entry = self._replay.take_matching(named, fingerprint := self._fingerprint(name, call, any_input))
         if entry is None or entry.state == w.ENTRY_STATE_RESET:
             self._replay.check_may_start(name, named.kind, is_new=entry is None)
             new = pending(name, named.kind, value=call.payload, fingerprint=self._replay.recordable(fingerprint))
@@ -104,12 +107,12 @@ class Children:
             )
         if child._entry.state == w.ENTRY_STATE_PENDING:
             self._replay.suspend(child.name)
-        return _failure(child._entry) or _result(child._entry, child._reader)
+        return _failure(child._entry) or self._result(child._entry, child._reader)
 
     async def undo(self, name: str, call: Call[Any], any_input: bool) -> None:
         named = self._replay.name(name, w.ENTRY_KIND_UNDO)
         _check_call(name := named.full, call)
-        if self._replay.take_matching(named, fingerprint := _fingerprint(call, any_input)) is None:
+        if self._replay.take_matching(named, fingerprint := self._fingerprint(name, call, any_input)) is None:
             entry = succeeded(name, named.kind, call.payload, self._replay.recordable(fingerprint))
             await self._replay.write_all([entry], [self._task(name, call)])
 
@@ -117,9 +120,10 @@ class Children:
         name = self._replay.name(name, w.ENTRY_KIND_MAP).full
         calls, marker = await _collect(name, given)
         recorded = self._replay.take(name, w.ENTRY_KIND_MAP)
-        if recorded is not None and recorded.value != marker.value and recorded.fingerprint != marker.fingerprint:
-            self._replay.mismatched_input = marker.fingerprint
-            raise diverged(f"reached the map `{name}` with other items than are recorded")
+        if recorded is not None and not _is_same_map(recorded, marker):
+            if not _is_same_map(recorded, (await _collect(name, map(_without_zones, calls)))[1]):
+                self._replay.mismatched_input = marker.fingerprint
+                raise diverged(f"reached the map `{name}` with other items than are recorded")
         entries: list[w.JournalEntry] = []
         unwritten: list[tuple[str, bytes, bytes]] = []
         is_new = recorded is None
@@ -139,7 +143,8 @@ class Children:
         unsuccessful = next((it for it in entries if it.state != w.ENTRY_STATE_SUCCEEDED), None)
         if unsuccessful is not None and (failure := _failure(unsuccessful)):
             return failure
-        return [_result(entry, call.reader) async for entry, call in _in_turns(zip(entries, calls, strict=True))]
+        found = [self._result(it, call.reader) async for it, call in _in_turns(zip(entries, calls, strict=True))]
+        return next((it for it in found if type(it) is ResultInexact), found)
 
     async def _write_items(
         self, entries: list[w.JournalEntry], items: Iterable[tuple[str, bytes, bytes]], *, is_new: bool
@@ -173,10 +178,11 @@ class Children:
             entries = []
             for key, candidate in candidates.items():
                 kind = w.ENTRY_KIND_CHILD if isinstance(candidate, Call) else w.ENTRY_KIND_EVENT
+                task = self._fingerprint(f"{name}/{key}", candidate, any_input) if isinstance(candidate, Call) else 0
                 if (entry := self._replay.take(f"{name}/{key}", kind)) is None:
                     raise diverged(f"reached the race `{name}` with the new candidate `{key}`")
                 if isinstance(candidate, Call):
-                    self._replay.compare(named, _fingerprint(candidate, any_input), entry)
+                    self._replay.compare(named, task, entry)
                 entries.append(entry)
             if other := self._replay.unread_candidate(name):
                 raise diverged(f"reached the race `{name}` without its recorded candidate `{other}`")
@@ -190,8 +196,9 @@ class Children:
             self._replay.suspend(name)
         given = next(str.__str__(it) for it in (*tasks, *dict(events)) if check_name(it) == key)
         if isinstance(candidate := candidates[key], Call):
-            return _failure(winner) or (given, _result(winner, candidate.reader))
-        value = read_event(winner, candidate)
+            value = _failure(winner) or self._result(winner, candidate.reader)
+        else:
+            value = read_event(winner, candidate)
         return value if isinstance(value, Exception) else (given, value)
 
     async def _write_race(
@@ -210,6 +217,31 @@ class Children:
         answered = {it.name: it for it in (await self._replay.write_all(entries, tasks)).waits}
         return [answered.get(it.name, it) for it in entries]
 
+    def _fingerprint(self, name: str, call: Call[Any], any_input: bool) -> int:
+        """The fingerprint of a call, in the form that its entry has."""
+        if (recorded := self._replay._unread.get(name)) and (other := _without_zones(call)) is not call:
+            call = other if recorded.fingerprint == _fingerprint(other, any_input) else call
+        return _fingerprint(call, any_input)
+
+    def _result(self, entry: w.JournalEntry, reader: Reader) -> Any:
+        if entry.state == w.ENTRY_STATE_OVERSIZED:
+            raise ReplayError(
+                f"JOURNAL_FULL: the child `{entry.name}` succeeded, but the journal has no room for its result; "
+                "store results elsewhere and return references to them"
+            )
+        root = role_of(self._replay.context.task_id).root
+        id = f"{root}~child.{entry.child_number}" if entry.child_number else f"`{entry.name}`"
+        try:
+            exact(entry.value, id)
+        except ResultInexact as error:
+            return error
+        try:
+            # A run that has continued with a command's output must get the same value again.
+            value = reader(from_stored(entry.value) if self._replay.is_replaying else from_result(entry.value, id))
+        except Exception as error:
+            raise unreadable(entry, error) from None
+        return without_sets(entry, value)
+
     def _task(self, name: str, call: Call[Any]) -> bytes:
         """The encoded TaskSpec of a call, without its payload."""
         if (size := len(call.payload)) > PAYLOAD_BYTES_MAX and self._replay.context._store is None:
@@ -218,6 +250,7 @@ class Children:
                 f"{PAYLOAD_BYTES_MAX}; {STORE_ADVICE}"
             )
         try:
+            call._check_values()
             encoded = _spec(by_name.resolve(call, self._app, {})).SerializeToString(deterministic=True)
         except (TypeError, ValueError) as error:
             raise ReplayError(f"the task of `{name}` is invalid: {error}") from None
@@ -241,6 +274,15 @@ def _spec(call: Call[Any]) -> t.TaskSpec:
 
 def _fingerprint(call: Call[Any], any_input: bool) -> int:
     return of_task(call.type, None if any_input else call.payload)
+
+
+def _without_zones(call: Call[T]) -> Call[T]:
+    """The call as it was recorded without exact values, which leaves out the time zones of its arguments."""
+    return replace(call, payload=_ZONE.sub(b"", call.payload)) if b']"' in call.payload else call
+
+
+def _is_same_map(recorded: w.JournalEntry, marker: w.JournalEntry) -> bool:
+    return recorded.value == marker.value or recorded.fingerprint == marker.fingerprint
 
 
 def _check_call(name: str, call: object) -> None:
@@ -312,18 +354,3 @@ def _failure(entry: w.JournalEntry) -> TaskFailed | None:
     failure = task_failure(id or entry.name, "failed" if entry.state == w.ENTRY_STATE_FAILED else "cancelled", error)
     failure.error_class, failure._is_recorded = entry.error_class, True
     return failure
-
-
-def _result(entry: w.JournalEntry, reader: Reader) -> Any:
-    if entry.state == w.ENTRY_STATE_OVERSIZED:
-        raise ReplayError(
-            f"JOURNAL_FULL: the child `{entry.name}` succeeded, but the journal has no room for its result; "
-            "store results elsewhere and return references to them"
-        )
-    # Repeated calls and the items of a map share one warning.
-    call = entry.name.partition("/")[0].partition("#")[0]
-    try:
-        value = reader(from_result(entry.value, name=f"in `{call}`, the result"))
-    except Exception as error:
-        raise unreadable(entry, error) from None
-    return without_sets(entry, value)

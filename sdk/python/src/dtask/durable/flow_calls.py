@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from dtask.durable.replay import Replay, ReplayError
-from dtask.errors import Fail, Suspended, TaskFailed
+from dtask.errors import Fail, ResultInexact, Suspended, TaskFailed
 
 if TYPE_CHECKING:
     from dtask.worker.coroutine import Killable
@@ -72,7 +72,7 @@ class Calls:
             self.stop(error)
         if self.halt is not None:
             raise self.halt if isinstance(self.halt, Suspended) else Halted()
-        if isinstance(result, (Fail, TaskFailed)):
+        if isinstance(result, (Fail, TaskFailed, ResultInexact)):
             raise result
         return result
 

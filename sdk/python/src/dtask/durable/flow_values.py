@@ -18,7 +18,7 @@ from dtask.durable.replay import ReplayError, diverged
 from dtask.errors import Fail
 from dtask.middleware import signature_of
 from dtask.v1 import worker_pb2 as w
-from dtask.values import from_json, from_result
+from dtask.values import from_json, from_stored
 from dtask.values.codecs import Scope
 from dtask.values.guard import Guard
 
@@ -45,16 +45,28 @@ class EventMismatch(Fail):
     __module__ = "dtask.flow_values"
 
 
+class _BuiltInResult(Guard):
+    """The guard of one of `_RESULT_TYPES` by default. Release 0.4.0 returned those as strings, and a replay must too.
+
+    A newline after the JSON records that the step has returned its own type.
+    """
+
+    def encode(self, value: Any) -> bytes:
+        return super().encode(value) + b"\n"
+
+
 class FlowValues:
     """The guards of one durable function. Its steps are often closures, so guards are kept by their code."""
 
-    def __init__(self, function: Callable[..., Any], exact: bool) -> None:
+    def __init__(self, function: Callable[..., Any], exact: bool | None) -> None:
         self.function, self._exact = function, exact
         self._guards: dict[tuple[Any, ...], tuple[Any, Guard]] = {}
+        kind, types = Guard if exact else _BuiltInResult, () if exact is False else _RESULT_TYPES.items()
+        self._built_in: dict[object, Guard] = {it: kind(function, "result", result, exact) for it, result in types}
 
     def step(self, function: Callable[..., Any]) -> Guard:
-        if self._exact and type(function) in (FunctionType, BuiltinMethodType) and function in _RESULT_TYPES:
-            return self._guard(self.function, "result", _RESULT_TYPES[function])
+        if type(function) in (FunctionType, BuiltinMethodType) and function in self._built_in:
+            return self._built_in[function]
         plain = function.__func__ if type(function) is MethodType else function
         if type(plain) is FunctionType and not plain.__dict__:
             # A signature costs more than the rest of a replayed step. Only it can handle undefined names, though.
@@ -134,7 +146,9 @@ def has_set(value: object) -> bool:
 def decode(entry: w.JournalEntry, guard: Callable[[], Guard]) -> Any:
     """The value was checked when it was recorded, so an error means that an annotation has changed since."""
     try:
-        value = guard().read(from_json(entry.value))
+        value, used = from_json(entry.value), guard()
+        if type(used) is not _BuiltInResult or entry.value.endswith(b"\n"):
+            value = used.read(value)
     except Exception as error:
         raise unreadable(entry, error) from None
     return without_sets(entry, value)
@@ -147,7 +161,7 @@ def unreadable(entry: w.JournalEntry, error: Exception) -> ReplayError:
 def read_event(entry: w.JournalEntry, guard: Guard) -> Any:
     """A sender's mistake is the same in every replay, so this returns it as an error that the function may catch."""
     try:
-        return without_sets(entry, guard.read(from_result(entry.value)))
+        return without_sets(entry, guard.read(from_stored(entry.value)))
     except ValueError as error:
         return EventMismatch(f"the value of the event `{entry.name}` does not fit its type: {error}")
 

@@ -12,13 +12,13 @@ from typing import Any, Generic, TypeVar
 from dtask import blobs, interception, values
 from dtask.app import TaskFunction
 from dtask.context import Upstream
-from dtask.errors import ResultRefused, ValueRefused
+from dtask.errors import ValueRefused
 from dtask.model import Progress
-from dtask.spec import Call
 from dtask.task import Ending
 from dtask.testing.runner import InlineError
 from dtask.times import Duration, milliseconds, seconds
 from dtask.v1 import worker_pb2 as w
+from dtask.values.results import exact
 from dtask.worker import forks, lease, loop
 from dtask.worker.attempts import Attempt, Attempts
 from dtask.worker.handlers import Handlers
@@ -74,8 +74,8 @@ def run(
 ) -> Ended[R]:
     """Runs a task to its end. Retries follow at once, as many as the task has or as are given here.
 
-    `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned. If the app has
-    `exact_values`, an argument, result or saved value that would change raises instead of failing the attempt.
+    `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned. An argument, result or
+    saved value that would change raises its error here.
 
     For an upstream that did not succeed, pass a `dtask.Upstream`. If the task submits others, run it under `capture`
     or `inline`. Otherwise those submits go to the app's cluster, with a RuntimeWarning unless that is a `Scheduler`.
@@ -106,13 +106,7 @@ async def run_async(
         await task.app._loader.load_async()
     task.signature.prepare()
     positional, named = task.signature.split(arguments or {})
-    try:
-        call = task.call(*positional, **named)
-    except ValueRefused as error:
-        if task.signature.exact or not error._is_unreadable:
-            raise
-        # Another client can send such a payload, so the test sees what a worker does with it.
-        call = Call(task.type, values.to_json(arguments), task._options)
+    call = task.call(*positional, **named)
     limit = timeout if timeout is not None else call.options.get("timeout", 0)
     most = 1 + (call.options.get("retries", RETRIES) if retries is None else retries)
     bench = _Bench(task)
@@ -138,16 +132,14 @@ async def run_async(
                 tracestate=call.options.get("tracestate"),
             )
             report = await bench.attempt(assignment, None if cancel_after is None else seconds(cancel_after))
-            if isinstance(bench.error, InlineError):
-                raise bench.error
-            if task.signature.exact and isinstance(bench.error, (ValueRefused, ResultRefused)):
+            if isinstance(bench.error, (InlineError, ValueRefused)):
                 raise bench.error
             outcome = _OUTCOMES[report.outcome]
             kept = report.saved or kept
             if outcome in ("succeeded", "cancelled", "again") or report.not_retryable:
                 break
     output = blobs.load(task.app._store, report.output)
-    value = call.reader(values.from_json(output)) if outcome == "succeeded" else None
+    value = call.reader(values.from_json(exact(output, assignment.task_id))) if outcome == "succeeded" else None
     retryable = outcome in ("failed", "timed_out") and not report.not_retryable
     again = report.again_after_ms / 1000 if outcome == "again" else None
     delay = report.retry_after_ms / 1000 if report.retry_exactly else None

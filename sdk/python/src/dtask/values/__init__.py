@@ -1,15 +1,23 @@
 """Python values as JSON, and back as their annotations say.
 
 `forms` writes a value, whatever its annotation. `codecs` reads it by annotation. `guard` enforces the rule that a
-value arrives equal and of the same type, and `changes` finds out how it would not.
+value arrives equal and of the same type, and `changes` finds out how it would not. `results` reads what
+any kind of worker has stored.
 """
 
+from datetime import datetime, time
 from typing import Any
 
+from dtask.errors import ValueRefused
+from dtask.values.changes import changes
 from dtask.values.codecs import Codecs, Scope
-from dtask.values.forms import Reader, WrongValue, from_json, from_result, text_of, to_json
+from dtask.values.forms import Reader, WrongValue, from_json, is_json, moving_zone, to_json
+from dtask.values.results import from_result, from_stored, text_of
 
-__all__ = ["Reader", "WrongValue", "from_json", "from_result", "read", "reader", "text_of", "to_json"]
+__all__ = [
+    "Reader", "WrongValue", "from_json", "from_result", "from_stored", "read", "reader", "text_of", "to_json",
+    "to_unknown_reader",
+]  # fmt: skip
 
 
 def reader(annotation: Any) -> Reader:
@@ -20,3 +28,13 @@ def reader(annotation: Any) -> Reader:
 def read(annotation: Any, value: Any) -> Any:
     """Turns `value`, which came out of JSON, into the type that `annotation` names."""
     return reader(annotation)(value)
+
+
+def to_unknown_reader(value: object, name: str = "") -> bytes:
+    """Like `to_json`, but also refuses a time zone, which only some readers could restore."""
+    data = to_json(value, name)
+    for change in () if is_json(value) else changes(value, from_json(data), set()):
+        if change.pair and isinstance(sent := change.pair[0], (datetime, time)) and moving_zone(sent):
+            problem = f"it would arrive without its time zone {sent.tzinfo}; pass .astimezone(timezone.utc) of it"
+            raise ValueRefused(str(WrongValue(problem, name + change.path)))
+    return data

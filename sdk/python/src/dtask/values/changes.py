@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-import collections
+import collections.abc
 import dataclasses
 import datetime
 import decimal
 import enum
+import re
+import uuid
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -16,28 +18,14 @@ from dtask.values.forms import in_order, is_pydantic, moving_zone, plain, shown,
 Seen = set[tuple[int, int]]
 """The ids of the pairs of models that have been compared. A private attribute may refer to an enclosing model."""
 
-_SEQUENCES = (list, tuple, collections.deque)
-
-
-class Harm(enum.Enum):
-    CONVERTED = enum.auto()
-    """The value arrives as another representation of itself. A working program may rely on that."""
-    ALTERED = enum.auto()
-    """Another value arrives, usually because a validator or `__post_init__` runs again."""
-    CORRUPTED = enum.auto()
-    """A rounded number or another member of an enum arrives."""
-    SWAPPED = enum.auto()
-    """An instance of another class arrives."""
-    NARROWED = enum.auto()
-    """An instance of the annotated base class arrives. Programs do that to hide fields of a result."""
-    UNREADABLE = enum.auto()
-    """Nothing arrives, because the value does not fit its annotation."""
+_SEQUENCES = (list, tuple, collections.deque, collections.abc.ValuesView)
+_SETS = (set, frozenset, collections.abc.KeysView)
+_BELOW_MICROSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 
 
 class Change(NamedTuple):
     path: str
     problem: str
-    harm: Harm
     pair: tuple[Any, Any] | None = None
     """The part that was sent and the one that would arrive, if their classes differ."""
 
@@ -51,26 +39,46 @@ def changes(sent: Any, got: Any, seen: Seen, path: str = "") -> Iterator[Change]
         yield from _conversion(sent, got, path)
     if isinstance(sent, dict) and isinstance(got, dict):
         for key, other in _pairs(sent, got):
-            # The conversion of any other key is always refused.
-            is_plain = key is None or isinstance(key, (str, int, float))
+            # A lookup with the original key must still work.
             for change in changes(key, other, seen, f"{path} (key {shown(key)})"):
-                yield change if is_plain else change._replace(harm=Harm.SWAPPED, pair=None)
+                yield change if key == other else change._replace(pair=None)
             yield from changes(sent[key], got[other], seen, path + step_to(key))
-    elif isinstance(sent, (set, frozenset)) and isinstance(got, (set, frozenset, *_SEQUENCES)):
-        for item, other in _pairs(in_order(sent), in_order(got)):
-            yield from changes(item, other, seen, f"{path} (item {shown(item)})")
     elif isinstance(sent, _SEQUENCES) and isinstance(got, _SEQUENCES):
         steps = [step_to(name) for name in getattr(sent, "_fields", ())]
         for place, (item, other) in enumerate(zip(sent, got, strict=False)):
             yield from changes(item, other, seen, path + (steps[place] if steps else f"[{place}]"))
+    elif isinstance(sent, (*_SETS, *_SEQUENCES)) and isinstance(got, (*_SETS, *_SEQUENCES)):
+        for item, other in _pairs(in_order(sent), in_order(got)):
+            yield from changes(item, other, seen, f"{path} (item {shown(item)})")
     else:
-        if same_class:
-            yield from _of_one_class(sent, got, seen, path)
-        elif shared := [name for name in field_names(sent) if name in field_names(got)]:
-            yield from _attributes(sent, got, seen, shared, path)
+        yield from _of_one_class(sent, got, seen, path) if same_class else _of_records(sent, got, seen, path)
         return
     if len(sent) != len(got):
-        yield Change(path, f"{len(sent)} items would arrive as {len(got)}", Harm.ALTERED)
+        yield Change(path, f"{len(sent)} items would arrive as {len(got)}")
+
+
+def is_lossless(sent: Any, got: Any) -> bool:
+    """Whether `got`, which has another class, says all that `sent` does. `changes` compares their parts."""
+    if isinstance(sent, enum.Enum):
+        return bool(sent.value == got)
+    if isinstance(sent, (dict, *_SETS, *_SEQUENCES)) or _is_own_class(sent):
+        # A program's own collection may hold more than its items.
+        is_known = _is_own_class(sent) or type(sent).__module__ in ("builtins", "collections")
+        if isinstance(sent, (*_SETS, *_SEQUENCES)):
+            return is_known and isinstance(got, (*_SETS, *_SEQUENCES))
+        return is_known and (isinstance(got, dict) or bool(_field_names(got)))
+    # Only an annotation gives a meaning to the forms of these types.
+    if any(isinstance(it, (bytes, bytearray, datetime.timedelta)) for it in (sent, got)):
+        return isinstance(sent, (bytes, bytearray)) and sent == got
+    if isinstance(sent, (datetime.datetime, datetime.time)) and moving_zone(sent) is not None:
+        return isinstance(got, datetime.datetime) and _zone_name(sent) == _zone_name(got) and _is_equal(sent, got)
+    if isinstance(sent, (str, int, float)):
+        if getattr(sent, "__dict__", None):
+            return False
+        # These have several spellings.
+        if isinstance(got, (uuid.UUID, decimal.Decimal, datetime.date, datetime.time)):
+            return isinstance(got, decimal.Decimal) or not _BELOW_MICROSECONDS.search(str(sent))
+    return bool(plain(sent) == plain(got))
 
 
 def _class(value: Any) -> Any:
@@ -83,7 +91,7 @@ def _is_model(value: Any) -> bool:
     return is_pydantic(type(value)) and hasattr(type(value), "model_fields")
 
 
-def field_names(value: Any) -> list[str]:
+def _field_names(value: Any) -> list[str]:
     """The fields that are written for a model, dataclass or NamedTuple."""
     if _is_model(value):
         fields = [name for name, field in type(value).model_fields.items() if not field.exclude]
@@ -101,17 +109,30 @@ def _is_own_class(value: Any) -> bool:
 def _conversion(sent: Any, got: Any, path: str) -> Iterator[Change]:
     problem = f"{_class(sent).__name__} would arrive as {_class(got).__name__}"
     if isinstance(sent, int) and type(got) is float and sent != got:
-        yield Change(path, f"{shown(sent)} would arrive as {got!r}; annotate it as int", Harm.CORRUPTED)
+        yield Change(path, f"{shown(sent)} would arrive as {got!r}; annotate it as int")
     elif _is_own_class(sent) and _is_own_class(got):
         fix = "annotate it with its own class, and give each class of a union a Literal field that tells them apart"
-        harm = Harm.NARROWED if isinstance(sent, _class(got)) else Harm.SWAPPED
-        yield Change(path, f"{problem}; {fix}", harm, (sent, got))
+        yield Change(path, f"{problem}; {fix}")
     elif got is None and isinstance(sent, float):
-        yield Change(path, f"{sent} would arrive as None, because JSON cannot carry it", Harm.CONVERTED)
+        yield Change(path, f"{sent} would arrive as None, because JSON cannot carry it")
     # To a type checker an int is a float, and the annotation asks for one.
     elif not (type(sent) is int and type(got) is float):
         fix = f"annotate it as {_class(sent).__name__}, or convert it to {_class(got).__name__} yourself"
-        yield Change(path, f"{problem}; {fix}", Harm.CONVERTED, (sent, got))
+        yield Change(path, f"{problem}; {fix}", (sent, got))
+
+
+def _of_records(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change]:
+    """Compares the fields of a dict, a dataclass or a model with those of another of these."""
+    arrived = dict(got) if isinstance(got, dict) else {name: getattr(got, name, None) for name in _field_names(got)}
+    for name, field in type(got).model_fields.items() if _is_model(got) else ():
+        if field.alias and name in arrived:
+            arrived[field.alias] = arrived[name]
+    parts = sent if isinstance(sent, dict) else {name: getattr(sent, name, None) for name in _field_names(sent)}
+    for name, part in parts.items():
+        if name in arrived:
+            yield from changes(part, arrived[name], seen, path + step_to(name))
+        else:
+            yield Change(path + step_to(name), f"this field would not arrive in a {_class(got).__name__}")
 
 
 def _pairs(sent: Iterable[Any], got: Iterable[Any]) -> Iterator[tuple[Any, Any]]:
@@ -138,32 +159,27 @@ def _is_hashable(value: Any) -> bool:
 
 def _of_one_class(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change]:
     if isinstance(sent, enum.Enum):
-        yield Change(path, f"{sent!r} would arrive as {got!r}", Harm.CORRUPTED)
+        yield Change(path, f"{sent!r} would arrive as {got!r}")
     elif _is_model(sent):
         if (id(sent), id(got)) in seen:
             return
         seen.add((id(sent), id(got)))
-        names = [*field_names(sent), *(sent.__pydantic_private__ or ())]
-        for change in _attributes(sent, got, seen, names, path):
-            # A serializer of the model leaves the difference out of the JSON, so its author has chosen it.
-            chosen = change.harm in (Harm.ALTERED, Harm.CORRUPTED) and plain(sent) == plain(got)
-            yield change._replace(harm=Harm.CONVERTED) if chosen else change
+        yield from _attributes(sent, got, seen, [*_field_names(sent), *(sent.__pydantic_private__ or ())], path)
     elif dataclasses.is_dataclass(sent):
         if (id(sent), id(got)) in seen:
             return
         seen.add((id(sent), id(got)))
-        fields = field_names(sent)
+        fields = _field_names(sent)
         yield from _attributes(sent, got, seen, fields, path)
         for name, held in getattr(sent, "__dict__", {}).items():
             is_derived = name.startswith("__") or isinstance(getattr(type(sent), name, None), cached_property)
             if name not in fields and not is_derived and any(changes(held, getattr(got, name, ...), seen)):
-                yield Change(path + step_to(name), "this attribute would not arrive; make it a field", Harm.CONVERTED)
+                yield Change(path + step_to(name), "this attribute would not arrive; make it a field")
     elif isinstance(sent, (datetime.datetime, datetime.time)) and _zone_name(sent) != _zone_name(got):
-        fix = "convert it to UTC (exact_values keeps only the ZoneInfo of a datetime outside a Pydantic model)"
-        yield Change(path, f"it would arrive without its time zone {_zone_name(sent)}; {fix}", Harm.CONVERTED)
+        fix = "convert it to UTC (only the ZoneInfo of a datetime outside a Pydantic model is kept)"
+        yield Change(path, f"it would arrive without its time zone {_zone_name(sent)}; {fix}")
     elif not _is_equal(sent, got):
-        harm = Harm.CORRUPTED if isinstance(sent, datetime.timedelta) else Harm.ALTERED
-        yield Change(path, f"{shown(sent)} would arrive as {shown(got)}", harm)
+        yield Change(path, f"{shown(sent)} would arrive as {shown(got)}")
 
 
 def _attributes(sent: Any, got: Any, seen: Seen, names: list[str], path: str) -> Iterator[Change]:

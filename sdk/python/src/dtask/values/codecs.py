@@ -16,14 +16,14 @@ from functools import cache, partial
 from typing import Any, NamedTuple
 
 from dtask.values import containers, records
-from dtask.values.forms import JSON_SCALARS, has_text_keys, is_json, is_pydantic
+from dtask.values.forms import JSON_SCALARS, is_json, is_pydantic
 from dtask.values.scalars import Codec, literal, scalar
 
 _UNIONS = (typing.Union, types.UnionType)
 _MODEL_CONTAINERS = (typing.Annotated, *_UNIONS, list, tuple, set, frozenset, dict)
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
 _SELF = "<self>"
-MARKS: dict[type, type] = {kind: type(kind.__name__, (kind,), {}) for kind in (str, int)}
+MARKS: dict[type, type] = {kind: type(kind.__name__, (kind,), {}) for kind in (str, int, float, list, dict)}
 
 
 class Scope(NamedTuple):
@@ -63,16 +63,16 @@ def undefined(error: NameError) -> TypeError:
 class Codecs:
     """Makes codecs.
 
-    With `exact`, an int for a float stays an int. With `lenient`, `Any` fits values that change, and a NamedTuple
-    takes items that contradict its annotations. With `marking`, a value that is annotated as a key of `MARKS` is
-    read as that subclass, which tells it from a value under `Any`.
+    With `exact`, an int for a float stays an int. With `lenient`, a NamedTuple takes items that contradict its
+    annotations. With `marking`, a value that is annotated as a key of `MARKS` is read as that subclass, which tells
+    it from a value under `Any`.
     """
 
     def __init__(self, *, exact: bool = False, lenient: bool = False, marking: bool = False) -> None:
-        self._exact, self._lenient, self._marks = exact, lenient, MARKS if marking else {}
+        self._exact, self._lenient, self._marking = exact, lenient, marking
         self._classes: set[Any] = set()
         self._has_union = False
-        self._any = Codec(lambda value: value, has_text_keys if lenient else is_json, JSON_SCALARS)
+        self._any = Codec(lambda value: value, is_json, JSON_SCALARS)
         self._named: dict[tuple[Any, ...], Codec] = {}
 
     def of(self, annotation: Any, scope: Scope) -> Codec:
@@ -104,7 +104,7 @@ class Codecs:
         if special == "Self" and isinstance(owner := scope.names.get(_SELF), type):
             return self.of(owner, scope)
         if special == "Literal":
-            return literal(arguments)
+            return self._marked(literal(arguments))
         if origin in _UNIONS:
             # A reference to an alias stays unresolved, because the alias may contain this union.
             return self._union([one if typing.get_origin(it := scope.resolve(one)) else it for one in arguments], scope)
@@ -114,8 +114,15 @@ class Codecs:
         if not isinstance(kind, type):
             raise TypeError(f"cannot decode JSON into {annotation!r}")
         if _is_record(kind):
-            return self._deferred((kind, *parts), lambda: self._record(kind, parts))
-        return self._class(annotation, kind, parts)
+            return self._deferred((kind, *parts), lambda: self._marked(self._record(kind, parts)))
+        return self._marked(self._class(annotation, kind, parts))
+
+    def _marked(self, codec: Codec) -> Codec:
+        def read(value: Any) -> Any:
+            found = codec.read(value)
+            return MARKS[type(found)](found) if type(found) in MARKS else found
+
+        return codec._replace(read=read) if self._marking else codec
 
     def is_other_member(self, sent: Any, got: Any) -> bool:
         """Whether the annotation has a union, and names a class that `sent` has and `got` lacks."""
@@ -143,7 +150,7 @@ class Codecs:
         if is_pydantic(kind) and not issubclass(kind, enum.Enum):
             if kind.__module__.startswith("pydantic") or not issubclass(kind, (Mapping, list, tuple, set, frozenset)):
                 return _pydantic(annotation)
-        if codec := scalar(self._marks.get(kind, kind), self._exact):
+        if codec := scalar(kind, self._exact):
             return codec
         if issubclass(kind, tuple) and parts and typing.get_args(annotation)[-1] is not Ellipsis:
             return containers.fixed_tuple(parts)

@@ -11,25 +11,18 @@ import enum
 import json
 import operator
 import pathlib
-import re
 import uuid
 import zoneinfo
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
 from dtask.errors import ValueRefused
-from dtask.notices import warn_once
 
 Reader = Callable[[Any], Any]
 
 JSON_SCALARS: frozenset[type] = frozenset({str, int, float, bool, type(None)})
 TOO_DEEP = "the value contains itself or is nested too deeply"
-# A worker keeps 64 KiB of a command's output. Text has also lost its final newline.
-_CUT_SIZES = (65_535, 65_536)
-# A float as other languages write it, with no redundant zero.
-_FLOAT = re.compile(rb"-?(0\.\d*[1-9]|[1-9](\.\d*[1-9])?e[+-]?[1-9]\d{0,2})")
 
 
 class WrongValue(ValueError):
@@ -61,49 +54,6 @@ def shown(value: object) -> str:
 def from_json(data: bytes) -> Any:
     """The value of a JSON text; None for an empty one."""
     return json.loads(data) if data else None
-
-
-def _warn_if_cut(data: bytes, value: object, task_type: str) -> None:
-    """Warns if a result can be a command's, and has the size to which a worker cuts that."""
-    if len(data) < min(_CUT_SIZES) or task_type not in ("exec", ""):
-        return
-    if len(data) in _CUT_SIZES or (isinstance(value, str) and len(value.encode(errors="replace")) in _CUT_SIZES):
-        problem = "the result is probably only the last 64 KiB of a command's output"
-        warn_once("cut", task_type, f"{problem}; write large output to a file, or use `dtask work --handler`")
-
-
-def _decoded(data: bytes, task_type: str) -> str:
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        warn_once("binary", task_type, "a value is not UTF-8, so some bytes are replaced; encode it, as with base64")
-        return data.decode(errors="replace")
-
-
-def text_of(data: bytes) -> str:
-    """The content of a JSON string, which is how a worker stores output that is not JSON; anything else as it is."""
-    text = _decoded(data, "")
-    with suppress(ValueError):
-        text = str(json.loads(text)) if text.lstrip().startswith('"') else text
-    _warn_if_cut(data, text, "")
-    return text
-
-
-def from_result(data: bytes, task_type: str = "", name: str = "the result") -> Any:
-    """JSON as its value, anything else as text: what a command prints need not be JSON."""
-    try:
-        value = from_json(data)
-    except ValueError:
-        value = _decoded(data, task_type)
-    _warn_if_cut(data, value, task_type)
-    if type(value) in (int, float) and repr(value).encode() != data.strip():
-        is_float = task_type != "exec" and _FLOAT.fullmatch(data)
-        if is_float and decimal.Decimal(data.decode()) == decimal.Decimal(repr(value)):
-            return value
-        problem = f"{name} {shown(data.decode(errors='replace').strip())} is read as the number {value}"
-        advice = "if it is text, use client.result_text(id) or upstream.text"
-        warn_once(f"number in {name}", task_type, f"{problem}; {advice}")
-    return value
 
 
 def to_json(value: object, name: str = "") -> bytes:
