@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import copy
 import os
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Mapping
@@ -20,12 +21,11 @@ from dtask.errors import ValueRefused
 from dtask.loading import Loader
 from dtask.model import Task
 from dtask.retry_rules import Exceptions
-from dtask.spec import Call, Options, ScheduleOptions, deferred, fields, override
-from dtask.spec import warn_about_namespace, warn_about_replaced
+from dtask.spec import Call, Options, ScheduleOptions, deferred, field_name, fields, layered, override
 from dtask.task import Signature
 from dtask.times import Duration
 from dtask.v1 import types_pb2 as t
-from dtask.words import Submitted
+from dtask.words import Submitted, Words
 
 if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
@@ -90,7 +90,7 @@ class App:
         self._submit_middleware: list[SubmitMiddleware] = []
         self._execution_middleware: list[middleware.Middleware[Context]] = []
         self._loader = Loader(self._count_registered)
-        self._declared: dict[str, Callable[[], t.TaskSpec]] = {}
+        self._declared: dict[str, Callable[[Words], t.TaskSpec]] = {}
         self._services: list[Callable[[], AbstractAsyncContextManager[object]]] = []
         """Work that goes on beside the handlers, such as a relay. A worker's main process enters each of them."""
 
@@ -202,7 +202,7 @@ class App:
         given = override(call.options, {"cron": cron, "every": every, **options})
         # Hooks and types may be registered later, so the sync resolves them. Any other wrong option raises now.
         call.spec_with(id, {**given, **dict.fromkeys(hooks.OPTIONS, False)})
-        self._declared[id] = lambda: declared.mark(by_name.resolve(call, self, given).spec(id, **given), self.name)
+        self._declared[id] = lambda it: declared.mark(by_name.resolve(call, it, given).spec(id, **given), self.name)
 
     def sync_schedules(
         self,
@@ -221,11 +221,10 @@ class App:
         """
         self._require_name()
         self.load()
-        words = (client or self.client).words
+        words = copy.copy((client or self.client).words)
+        words._app = self
         mode = declared.Mode(dry_run=dry_run, prune=prune, adopt=adopt, allow_empty=allow_empty)
-        specs = {id: build() for id, build in self._declared.items()}
-        for id, spec in specs.items():
-            warn_about_namespace(spec, id)
+        specs = {id: build(words) for id, build in self._declared.items()}
         return words.block(declared.sync(words, self.name, specs, mode))
 
     def __deepcopy__(self, _memo: object) -> App:
@@ -259,6 +258,9 @@ class _Decorator:
             raise ValueError(f"task type {name!r} is already registered; choose another with @app.task(type=...)")
         app, options = self._app, self._options.copy()
         retry_on, no_retry_on = options.pop("retry_on", None), options.pop("no_retry_on", None)
+        # A process that only runs the function would never notice an unknown option.
+        for option in options:
+            field_name(option)
         signature = self._kind(
             function, app._execution_middleware, app._exact_values, app=app, retry_on=retry_on, no_retry_on=no_retry_on
         )
@@ -324,9 +326,7 @@ class TaskFunction(Generic[P, Returned, R]):
         """The same task with other options: `resize.options(id="a", delay="5m").submit(path="a.png")`."""
         given = {name: it for name, it in {"id": id, "at": at, "delay": delay}.items() if it is not _UNCHANGED}
         when = override({name: it for name, it in self._when.items() if name not in given}, given)
-        warn_about_replaced(self.type, self._options, options)
-        merged: Options = {**self._options, **options}
-        return TaskFunction(self.app, self.type, self._function, self.signature, merged, when)
+        return TaskFunction(self.app, self.type, self._function, self.signature, layered(self._options, options), when)
 
     def submit(self, *arguments: P.args, **named: P.kwargs) -> Submitted[R]:
         """Has a worker run it. `result()` of what this returns waits for the result."""

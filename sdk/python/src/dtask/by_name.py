@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from dtask import hooks, values
-from dtask.notices import warn_once
-from dtask.task_fields import StepOptions
 from dtask.values.forms import is_json
 
 if TYPE_CHECKING:
     from dtask.app import App, TaskFunction
     from dtask.spec import Call, R
+    from dtask.words import Words
 
 _functions: dict[str, WeakSet[TaskFunction[..., Any, Any]]] = {}
 
@@ -41,27 +40,36 @@ def payload(type: str, positional: tuple[Any, ...], named: dict[str, Any], *, is
     return found.pop()
 
 
-def resolve(call: Call[R], app: App | None, given: Mapping[str, Any], *, is_submit: bool = False) -> Call[R]:
-    """Adds the options that `app` declares, and warns about declared options that still do not apply.
+def resolve(call: Call[R], client: Words, given: Mapping[str, Any]) -> Call[R]:
+    """A call by name, or a workflow with such calls, with the options and hooks that `function.call()` would have."""
+    if not call._is_by_name:
+        return call
+    if call.steps:
+        return call._with_declared_steps(client)
+    if (function := declaration(call.type, client._app, client._nodes._servers)) is None:
+        return call
+    replaced = dict.fromkeys((it for it in hooks.OPTIONS if call.merged(given).get(it) is not None), False)
+    return declared(call, function, hooks.resolve(function.app, call.type, {**function._options, **replaced}))
 
-    Another app may belong to another cluster, so its options are never used. A schedule or a child gets only the step
-    options, because it would be refused with some of the others.
-    """
-    if not call._is_by_name or call.type not in _functions:
-        return call
-    own = call.merged(given).keys()
-    function = app.tasks.get(call.type) if app else None
-    added: Any = {}
-    if function:
-        added = {name: it for name, it in function._options.items() if name in StepOptions.__optional_keys__}
-    if function and is_submit:
-        # A program that submits only by name may not have imported the hook.
-        with suppress(TypeError):
-            added = hooks.resolve(app, call.type, {**function._options, **dict.fromkeys(own & hooks.OPTIONS, False)})
-    for declaration in [function] if function else _functions[call.type]:
-        if lost := ", ".join(sorted(declaration._options.keys() - own - added.keys())):
-            problem = f"this call by name gets the default instead of the declared value for {lost}"
-            warn_once("by name", call.type, f"{problem}; use function.call(arguments), or pass those options")
-    if function is None:
-        return call
-    return replace(call, options=added | call.options, durable=call.durable or function.signature.is_durable)
+
+def declared(call: Call[R], function: TaskFunction[..., Any, Any], options: Any) -> Call[R]:
+    """The call with these options of its declaration."""
+    # That module imports this one.
+    from dtask.spec import layered
+
+    durable = call.durable or function.signature.is_durable
+    return replace(call, options=layered(options, call.options), durable=durable, _is_by_name=False)
+
+
+def declaration(type: str, app: App | None, servers: Sequence[str]) -> TaskFunction[..., Any, Any] | None:
+    """The function of `app`, or else that of another app of this process, unless that names another cluster."""
+    if app is not None and type in app.tasks:
+        return app.tasks[type]
+    found = [it for it in _functions.get(type, ()) if not any(it.app._given) or {*it.app.access.servers} & {*servers}]
+    options = [(hooks.resolve(it.app, type, it._options), it.signature.is_durable) for it in found[1:] and found]
+    if any(it != options[0] for it in options):
+        raise TypeError(
+            f"several apps declare the type {type!r} with different options; "
+            "use function.call(arguments), or the client of the app that you mean"
+        )
+    return found[0] if found else None

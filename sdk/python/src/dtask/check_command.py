@@ -21,13 +21,12 @@ from dtask.durable.flow_steps import Steps
 from dtask.durable.flow_values import EventMismatch
 from dtask.durable.replay import Replay, ReplayError
 from dtask.durable.signature import DurableSignature
-from dtask.errors import DTaskError, NotFound, Suspended, refusal
+from dtask.errors import DTaskError, NotFound, Suspended
 from dtask.model import status_numbers
 from dtask.task import PayloadMismatch, Signature
 from dtask.v1 import task_pb2 as api
 from dtask.v1 import types_pb2 as t
 from dtask.v1 import worker_pb2 as w
-from dtask.words import Page
 from dtask.worker import loop
 
 HELP = (
@@ -60,7 +59,7 @@ async def _check(app: App, server: str | None, access: str | None) -> int:
     skipped: Counter[str] = Counter()
     async with AsyncClient(server, access=access if server or access else app.access) as client:
         request = api.ListTasksRequest(status=_UNFINISHED, page_size=_PAGE_SIZE, view=t.VIEW_BRIEF)
-        async for page in _pages(client, "ListTasks", request, api.ListTasksResponse):
+        async for page in client._pages("ListTasks", request, api.ListTasksResponse):
             for task in (it for it in page.tasks if it.durable):
                 if task.type not in app.tasks:
                     skipped[task.type] += 1
@@ -87,7 +86,7 @@ async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[t
     runs = [task.last_run]
     if task.last_run.run > 1:
         request = api.ListRunsRequest(task_id=id, page_size=_PAGE_SIZE)
-        runs = [it async for page in _pages(client, "ListRuns", request, api.ListRunsResponse) for it in page.runs]
+        runs = [it async for page in client._pages("ListRuns", request, api.ListRunsResponse) for it in page.runs]
     for run in runs:
         if run.status in _UNFINISHED and (entries := await _entries(client, id, run.run)) is not None:
             warnings: list[str] = []
@@ -100,19 +99,11 @@ async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[t
             yield run, problem, warnings
 
 
-async def _pages(client: AsyncClient, method: str, request: Any, kind: type[Page]) -> AsyncIterator[Page]:
-    async for page in client._pages(method, request, kind):
-        if page.partial:
-            detail = "cannot check all runs, because the history database is unavailable or behind; try again later"
-            raise refusal("HISTORY_UNAVAILABLE", detail)
-        yield page
-
-
 async def _entries(client: AsyncClient, id: str, run: int) -> list[w.JournalEntry] | None:
     """Rebuilds a run's journal from its changes. None if the run is ending, and so gets no more attempts."""
     entries: dict[str, w.JournalEntry] = {}
     request = api.ListJournalRequest(task_id=id, run=run, page_size=_PAGE_SIZE)
-    async for page in _pages(client, "ListJournal", request, api.ListJournalResponse):
+    async for page in client._pages("ListJournal", request, api.ListJournalResponse):
         for change in page.changes:
             if change.action == "ending":
                 return None

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-from dtask import clock, schedules
+from dtask import clock, namespaces, schedules
 from dtask.blobs.references import ReadOnly
 from dtask.blobs.transfers import Transfers
 from dtask.errors import Conflict, DTaskError, Invalid, NotFound
@@ -114,6 +114,7 @@ async def _declared_by(words: Words, app: str) -> list[t.Task]:
 
 
 async def _apply(words: Words, app: str, spec: t.TaskSpec, dry_run: bool, adopt: bool) -> ScheduleChange:
+    await namespaces.check(spec, words)
     before = None
     try:
         before = (await words.get(spec.id)).message

@@ -261,6 +261,11 @@ _BY_REASON: dict[str, type[DTaskError]] = {
 }
 
 
+def incomplete(what: str) -> DTaskError:
+    """The error for a response that is marked `partial`."""
+    return refusal("HISTORY_UNAVAILABLE", f"{what}, because the history database is unavailable or behind; try again later")
+
+
 def refusal(
     reason: str, detail: str, fields: tuple[FieldError, ...] = (), retry_after: float | None = None
 ) -> DTaskError:

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from dtask import by_name, hooks, values
 from dtask.errors import Fail
 from dtask.model import Step
-from dtask.notices import warn_once
-from dtask.spec import Call, Options, ScheduleOptions, StepOptions, fields, warn_about_replaced
+from dtask.spec import Call, Options, ScheduleOptions, StepOptions, fields, layered
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
@@ -96,6 +95,19 @@ class Workflow(Call[Any]):
         """Creates or updates a schedule that runs the workflow."""
         return self._app().client.schedule(id, self, cron=cron, every=every, **options)
 
+    def _with_declared_steps(self, client: Words) -> Workflow:
+        # The types may be declared after the workflow, so this waits for the submit.
+        steps = list(self.steps)
+        for place, own in enumerate(steps):
+            call = self.calls.get(own.name)
+            if call and call._is_by_name and (it := by_name.declaration(call.type, client._app, client._nodes._servers)):
+                options = {name: value for name, value in it._options.items() if name not in _LABELS}
+                steps[place] = step(own.name, by_name.declared(call, it, options)).message
+                if own.no_retry_exit:
+                    steps[place].ClearField("no_retry_exit")
+                steps[place].MergeFrom(own)
+        return replace(self, steps=tuple(steps), _is_by_name=False)
+
     def _hook_app(self) -> App | None:
         apps = [call.app for call in self.calls.values() if call.app is not None]
         with_hooks = {app for app in apps if app.on_finish or app.on_failure}
@@ -135,13 +147,11 @@ def step(
     call._check_values()
     function = call.app.tasks.get(call.type) if call.app else None
     declared: Mapping[str, Any] = function._options if function else {}
-    own = by_name.resolve(call, None, options).merged({})
+    own = call.merged({})
     for key in (*_LABELS, "id"):
         if own.pop(key, None) not in (None, declared.get(key)):
-            problem = f"{key!r} is not a step option, so step {name!r} ignores it"
-            warn_once(f"{key} of a step", call.type, f"{problem}; pass it to submit() or schedule()")
-    warn_about_replaced(call.type, own, options)
-    given = {key: value for key, value in {**own, **options}.items() if value is not None}
+            raise TypeError(f"step {name!r}: {key!r} is not a step option; pass it to submit() or schedule()")
+    given = {key: value for key, value in layered(own, options).items() if value is not None}
     given = {key: value for key, value in given.items() if not (key in hooks.OPTIONS and value is False)}
     if hook := given.keys() & set(hooks.OPTIONS):
         raise TypeError(
@@ -150,6 +160,8 @@ def step(
         )
     if whole := given.keys() - StepOptions.__optional_keys__:
         raise TypeError(f"step {name!r}: {min(whole)!r} is not a step option; pass it to submit() or schedule()")
+    # The submit adds the declared options below these.
+    call = replace(call, options=layered(call.options, options)) if call._is_by_name else call
     before = [after] if isinstance(after, str) else after
     return WorkflowStep(t.Step(name=name, type=call.type, payload=call.payload, after=before, **fields(given)), call)
 
@@ -158,7 +170,7 @@ def steps(*each: WorkflowStep | t.Step) -> Workflow:
     """These steps as one task, to be submitted or scheduled. `client.steps(id)` tells how each one stands."""
     messages = tuple(one.message if isinstance(one, WorkflowStep) else one for one in each)
     calls = {one.name: one.call for one in each if isinstance(one, WorkflowStep)}
-    return Workflow("steps", steps=messages, calls=calls)
+    return Workflow("steps", steps=messages, calls=calls, _is_by_name=any(it._is_by_name for it in calls.values()))
 
 
 def final_steps(steps: Sequence[t.Step]) -> list[str]:

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from dtask import hooks, interception, pushed, relay
 from dtask.blobs.references import Store
 from dtask.blobs.transfers import Transfers
-from dtask.errors import DTaskError, refusal
+from dtask.errors import DTaskError, incomplete, refusal
 from dtask.events import Event, watch
 from dtask.model import Progress, Status, Task, status_numbers
 from dtask.nodes import Nodes
@@ -32,6 +32,7 @@ from dtask.v1 import types_pb2 as t
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+    from dtask.app import App
     from dtask.testing.cluster import LocalCluster
 
 M = TypeVar("M", bound=Message)
@@ -53,7 +54,7 @@ class BulkResult:
     errors: Mapping[str, DTaskError] = field(default_factory=dict)
     """The first refusals, by task id."""
     partial: bool = False
-    """True if more tasks may match: a dry run stopped counting, or the history database is unavailable or behind."""
+    """True if more tasks may match, because a dry run stopped counting."""
     erasing: int = 0
     """After tasks were erased, the number of tasks in the whole cluster whose data is still to be removed."""
 
@@ -63,7 +64,7 @@ def _bulk_result(pages: Sequence[w.ActOnTasksResponse]) -> BulkResult:
     selected, done, refused = (sum(getattr(page, name) for page in pages) for name in ("count", "done", "refused"))
     # A node sets `erasing` only if the request has erased a task.
     erasing = next((page.erasing for page in reversed(pages) if page.done), 0)
-    return BulkResult(selected, done, refused, errors, any(page.partial or page.capped for page in pages), erasing)
+    return BulkResult(selected, done, refused, errors, any(page.capped for page in pages), erasing)
 
 
 @dataclass(frozen=True)
@@ -92,9 +93,13 @@ class Operations:
 
     _nodes: Nodes
     _blocking = False
+    _app: App | None = None
+    """The app that made this client."""
     _store: Store | None = None
+    _token_namespace: str | None = None
+    """The namespace of the access token, once the cluster has confirmed it."""
     _local: LocalCluster | None = None
-    """Set in the client of a task that was submitted under `testing.inline` or `testing.capture`."""
+    """Set in the client of a task that was submitted under `testing.inline`, `capture` or `run`."""
 
     @property
     def _blobs(self) -> Transfers:
@@ -127,10 +132,16 @@ class Operations:
         changed = (
             Call[Any]("") if call is None else Call(call.type, call.payload, steps=call.steps, durable=call.durable)
         )
+        if call:
+            call._check_values()
         function = call.app.tasks.get(call.type) if call and call.app else None
         if call and (call.when or call.options != (function._options if function else {})):
             raise TypeError("update() takes only the type and arguments of a call; pass its options to update() itself")
-        spec = build_spec(changed, {**given, "id": id})
+        # A time zone alone is for the stored cron expression.
+        has_only_zone = "timezone" in given and cron is None and every is None
+        stored = await self._call("GetTask", w.GetTaskRequest(id=id), t.Task) if has_only_zone else t.Task()
+        spec = build_spec(changed, {"cron": stored.cron_expr or None, **given, "id": id})
+        spec.cron_expr = "" if has_only_zone else spec.cron_expr
         # The cluster keeps the stored value of an empty field, so an empty value has to be sent as a reset.
         names = {field_name(name) for name in (*given, *named("reset", texts, reset)) if name != "delay"}
         names |= {"type", "payload", "steps"} if call else set()
@@ -170,7 +181,8 @@ class Operations:
         Filters also match schedules unless `recurring` is False. Without `status`, `retry` selects failed tasks,
         `delete` selects any task, and the other actions select unfinished tasks. Later submits are not affected.
         `erase` also removes the payloads, results and logs of finished tasks from the history database.
-        `rate` is the most tasks to change per second.
+        `rate` is the most tasks to change per second. Unreachable is raised if the history database is unavailable or
+        behind, and finished tasks could match.
 
         `on_progress(processed, total)` is called before the first change and after each request, except in a dry run.
         An exception from it stops the action. With an `AsyncClient`, it may be async.
@@ -228,7 +240,7 @@ class Operations:
         add_search(request, search)
         page = await self._call("ListTasks", request, w.ListTasksResponse, _COUNT_SECONDS)
         if page.partial:
-            raise refusal("HISTORY_UNAVAILABLE", "cannot count tasks: the history database is unavailable or behind")
+            raise incomplete("cannot count the tasks")
         if page.stopped:
             raise TimeoutError("the node did not count all tasks in time; add a filter such as status")
         return sum(it.count for it in page.counts)
@@ -238,6 +250,8 @@ class Operations:
     ) -> BulkResult:
         request.dry_run = True
         preview = await self._act_on_page(request)
+        if preview.partial:
+            raise incomplete("no task was changed, and the selection may be incomplete")
         if dry_run:
             return _bulk_result([preview])
         request.dry_run, request.retry, request.request_id, request.seen = False, False, str(uuid.uuid4()), preview.seen
@@ -255,6 +269,8 @@ class Operations:
                     raise TypeError("Client cannot await on_progress; pass a regular function, or use AsyncClient")
                 await reported
             if pages and not request.page_token:
+                if any(page.partial for page in pages):
+                    raise incomplete(f"{sum(it.done for it in pages)} tasks were changed, but others may have been missed")
                 return _bulk_result(pages)
             pages.append(await self._act_on_page(request))
             if pages[-1].warned:
@@ -276,9 +292,16 @@ class Operations:
         run = (await self._call("GetStatus", w.GetTaskRequest(id=id), w.GetStatusResponse)).last_run
         if not run.run:
             return None
-        request = w.ListExecutionsRequest(task_id=id, run=run.run, order_by="id desc", page_size=1, view=t.VIEW_BRIEF)
-        found = (await self._call("ListExecutions", request, w.ListExecutionsResponse)).executions
+        found = await self._latest_execution(id, run, t.VIEW_BRIEF)
         return Progress.of(found[0].progress) if found and found[0].HasField("progress") else None
+
+    async def _latest_execution(self, id: str, run: t.Run, view: t.View) -> Sequence[t.Execution]:
+        """The latest attempt of a run, if it has any. Memory has it for a running task, even without history."""
+        request = w.ListExecutionsRequest(task_id=id, run=run.run, order_by="id desc", page_size=1, view=view)
+        page = await self._call("ListExecutions", request, w.ListExecutionsResponse)
+        if page.partial and max((it.attempt for it in page.executions), default=0) < run.attempts:
+            raise incomplete(f"cannot read the latest attempt of task {id}")
+        return page.executions
 
     def events(self, *, queue: str | None = None, after: int | None = None) -> AsyncIterator[Event]:
         """The status changes of all tasks or of one queue's, starting after a cursor or when the iteration starts.
@@ -286,6 +309,9 @@ class Operations:
         The iterator never ends. After an outage of any length, it continues after the last event.
         """
         return watch(self, "" if queue is None else named("queue", nonempty, queue), after)
+
+    def _stand_in(self) -> LocalCluster | None:
+        return self._local or interception.stand_in(self)
 
     async def _call(
         self,
@@ -295,21 +321,19 @@ class Operations:
         takes: float = 0.0,
         pushes: dict[int, pushed.Push] | None = None,
     ) -> M:
-        if local := self._local or interception.cluster:
+        if local := self._stand_in():
             return await local.call(method, request, self._blocking)  # type: ignore[no-any-return]
-        if method.startswith("Submit"):
-            interception.warn_about_submit(self._nodes._servers)
-        elif method in pushed.RERUNS:
+        if method in pushed.RERUNS:
             pushed.outdate()
-        nodes = relay.route(self._nodes, self._blocking)
+        nodes = relay.route(interception.nodes_of(self), self._blocking)
         return await nodes.call(_path(method), request, answer, takes, pushes)  # type: ignore[no-any-return]
 
     def _stream(
         self, method: str, request: Message, answer: type[M], timeout: float | None = None
     ) -> AsyncGenerator[M, None]:
-        if local := self._local or interception.cluster:
+        if local := self._stand_in():
             raise local.unsupported(method)
-        return relay.route(self._nodes, self._blocking).stream(_path(method), request, answer, timeout)
+        return relay.route(interception.nodes_of(self), self._blocking).stream(_path(method), request, answer, timeout)
 
 
 def _path(method: str) -> str:

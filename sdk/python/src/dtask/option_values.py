@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from decimal import Decimal
-from functools import partial
-from numbers import Real
 from types import ModuleType
 from typing import Any
 
-from dtask.notices import warn_once
 from dtask.task_fields import Field
 from dtask.times import Duration, microseconds, milliseconds
 from dtask.v1 import types_pb2 as t
@@ -51,16 +47,6 @@ def expression(value: Any) -> str:
 
 def count(value: Any) -> int:
     return _integer(value, 0, COUNT_MAX)
-
-
-def _rounded_count(option: str, value: Any) -> int:
-    """A computed option can have a fraction, which is dropped."""
-    if type(value) is int and 0 <= value <= COUNT_MAX:
-        return value
-    if isinstance(value, (Real, Decimal)) and 0 < (exact := float(value)) < COUNT_MAX and exact % 1:
-        warn_once(f"fraction of {option}", "", f"option {option}: {value} is used as {int(exact)}; pass a whole number")
-        return int(exact)
-    return count(value)
 
 
 def _integer(value: Any, least: int, most: int) -> int:
@@ -145,6 +131,7 @@ def mapping(option: str, example: str) -> Callable[[Any], dict[str, str]]:
 
 _BY_KIND: dict[str, Callable[[Any], Any]] = {
     "text": text,
+    "count": count,
     "number": lambda value: _integer(value, -(2**31), 2**31 - 1),
     "flag": flag,
     "duration": span,
@@ -165,8 +152,6 @@ def converter(name: str, field: Field) -> Callable[[Any], Any]:
     """Returns the converter for the option that sets the field `name` of a TaskSpec."""
     if enum := t.TaskSpec.DESCRIPTOR.fields_by_name[name].enum_type:
         return choice(enum.values[0].name.removesuffix("_UNSPECIFIED"))
-    if field.kind == "count":
-        return partial(_rounded_count, field.option)
     if field.kind == "map":
         return mapping(field.option, field.example)
     return _BY_FIELD.get(name) or _BY_KIND[field.kind]

@@ -2,30 +2,28 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from dtask import by_name, hooks, values
 from dtask.errors import ValueRefused
-from dtask.notices import warn_once
 from dtask.option_values import converter, named
 from dtask.task_fields import FIELDS
 from dtask.task_fields import Options as Options
 from dtask.task_fields import ScheduleOptions as ScheduleOptions
 from dtask.task_fields import StepOptions as StepOptions
-from dtask.times import milliseconds
 from dtask.v1 import types_pb2 as t
 
 if TYPE_CHECKING:
     from dtask.app import App
+    from dtask.words import Words
 
 R = TypeVar("R")
 
 # The field that each option sets, and the function that converts its value.
 _FIELDS = {it.option: (name, converter(name, it)) for name, it in FIELDS.items() if it.option}
-_LABEL_OPTIONS = frozenset({"tags", "require", "prefer"})
+_LABEL_OPTIONS = ("tags", "require", "prefer")
 
 
 @dataclass(frozen=True)
@@ -68,20 +66,25 @@ class Call(Generic[R]):
         if self.durable:
             given["durable"] = True
         spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **given)
-        # The cluster refuses the other options that have no effect, but it ignores this one, and programs pass it.
+        # The cluster refuses the other options that have no effect. It accepts these, which stored tasks may have.
         if spec.timezone and not spec.cron_expr and spec.timezone != "UTC":
-            problem = f"option timezone: {spec.timezone!r} has no effect without cron="
-            warn_once("timezone", self.type, f"{problem}; use cron= or remove it")
+            raise ValueError(f"option timezone: {spec.timezone!r} has no effect without cron=; use cron=, or remove it")
         if "unique" in given and spec.overlap == t.OVERLAP_BUFFER_LATEST:
-            problem = "`unique` keeps the first payload and start time, so the task is not debounced"
-            warn_once("debounce", self.type, f"{problem}; remove either `unique` or `overlap`")
-        if not _LABEL_OPTIONS.isdisjoint(self.options):
-            warn_about_replaced(self.type, self.options, options)
+            raise ValueError(
+                'unique= keeps the first payload, but overlap="buffer_latest" asks for the last; '
+                'to debounce, pass only key=, overlap="buffer_latest" and delay='
+            )
+        if spec.traceparent and (spec.cron_expr or spec.every):
+            raise ValueError("option traceparent: it has no effect on a schedule; remove it")
         return spec
 
     def _check_values(self) -> None:
         if self._refusal is not None:
             raise ValueRefused(self._refusal)
+
+    def _with_declared_steps(self, client: Words) -> Call[R]:
+        """A workflow with the declared options of the steps that are calls by name."""
+        return self
 
     def _hook_app(self) -> App | None:
         """The app whose hooks the task gets."""
@@ -106,7 +109,7 @@ def deferred(refusal: ValueRefused) -> str:
 
 
 def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """`options` with the values of `given` that are not None. `at` and `delay` replace each other."""
+    """`options` with the values of `given` that are not None. `at` and `delay` replace each other, and labels merge."""
     merged = dict(options)
     if given.get("at") is not None:
         merged.pop("delay", None)
@@ -115,35 +118,27 @@ def override(options: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, 
     for name, value in given.items():
         if value is not None:
             merged[name] = list(value) if hasattr(value, "__next__") else value
+            if name in _LABEL_OPTIONS:
+                merged |= _merged_labels(options, given)
     if "at" in merged:
         check_start(merged)
     return merged
 
 
-def check_start(options: dict[str, Any]) -> None:
-    """Raises ValueError if the options give two start times. A delay of 0 removes `at`."""
+def layered(earlier: Mapping[str, Any], later: Mapping[str, Any]) -> Any:
+    """Like `override`, but an option that is None in `later` becomes unset."""
+    return {**earlier, **later, **_merged_labels(earlier, later)}
+
+
+def _merged_labels(earlier: Mapping[str, Any], later: Mapping[str, Any]) -> dict[str, Any]:
+    both = (it for it in _LABEL_OPTIONS if isinstance(earlier.get(it), Mapping) and isinstance(later.get(it), Mapping))
+    return {option: {**earlier[option], **later[option]} for option in both}
+
+
+def check_start(options: Mapping[str, Any]) -> None:
+    """Raises ValueError if the options give two start times."""
     if options.get("at") is not None and options.get("delay") is not None:
-        if named("delay", milliseconds, options["delay"]):
-            raise ValueError("the options at= and delay= contradict each other; pass only one of them")
-        del options["at"]
-        warn_once("delay", "", "at= is ignored, because delay=0 starts the task now; pass delay=None to use at=")
-
-
-def warn_about_replaced(type: str, earlier: Mapping[str, Any], later: Mapping[str, Any]) -> None:
-    """Warns if a dict of tags or labels replaces one that had other names. An empty one is deliberate."""
-    for option in _LABEL_OPTIONS:
-        if option in earlier and (new := later.get(option)) and new is not (old := earlier[option]):
-            if isinstance(old, Mapping) and isinstance(new, Mapping) and (lost := [it for it in old if it not in new]):
-                warn_once(option, type, f"{option}= replaces the earlier dict and drops {lost}; repeat them to keep them")
-
-
-def warn_about_namespace(spec: t.TaskSpec, id: str) -> None:
-    """`id` is the one that the cluster has returned, which has no slash if the access token has a namespace."""
-    namespace, slash, _ = spec.id.partition("/")
-    if slash and "/" in id and not (spec.queue.startswith(namespace + slash) or os.environ.get("DTASK_NAMESPACE")):
-        queue = f"{namespace}/{spec.queue or 'default'}"
-        problem = f"the slash in the id {spec.id!r} selects the namespace {namespace!r}, so the queue is {queue!r}"
-        warn_once("namespace", spec.type, f"{problem}; use another separator, or pass queue={queue!r} if you mean that")
+        raise ValueError("the options at= and delay= contradict each other; pass only one of them, or None for the other")
 
 
 def fields(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from dtask import clock, interception, middleware, values
+from dtask import clock, interception, middleware, namespaces, values
 from dtask.option_values import named, text
 from dtask.spec import Call, R, check_start, fields
 from dtask.times import milliseconds
@@ -107,6 +107,9 @@ async def many(words: Words, calls: list[Call[R]]) -> list[Submitted[R]]:
 
 
 async def _offloaded(words: Words, specs: list[t.TaskSpec]) -> list[t.TaskSpec]:
+    for spec in specs:
+        if "/" in spec.id:
+            await namespaces.check(spec, words)
     for spec in specs if words._store is not None else ():
         await words._offload(spec)
     return specs
@@ -165,6 +168,8 @@ def build_spec(call: Call[Any], given: dict[str, Any]) -> t.TaskSpec:
 async def _send(words: Words, call: Call[R], given: dict[str, Any]) -> Submitted[R]:
     delay = given.get("delay")
     request = w.SubmitTaskRequest(task=build_spec(call, given))
+    if "/" in request.task.id:
+        await namespaces.check(request.task, words)
     await words._offload(request.task)
     is_id_generated = not request.task.id
     if is_id_generated:

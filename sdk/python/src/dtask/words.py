@@ -6,7 +6,6 @@ import builtins
 import codecs
 import copy
 import uuid
-import warnings
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -15,14 +14,14 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from dtask import by_name, clock, graph, interception, schedules, submitting, values, waits
+from dtask import by_name, clock, graph, interception, namespaces, schedules, submitting, values, waits
 from dtask.blobs.references import needs_store
 from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import current
-from dtask.errors import DTaskError, FieldError, refusal, task_failure
+from dtask.errors import Conflict, DTaskError, FieldError, incomplete, refusal, task_failure
 from dtask.middleware import Middleware
 from dtask.model import ENDED, JournalChange, Progress, Run, Status, Step, Task, status_numbers
-from dtask.notices import log, warn_once
+from dtask.notices import log
 from dtask.operations import Operations
 from dtask.option_values import choice, flag, named, nonempty
 from dtask.pushed import Push
@@ -30,7 +29,7 @@ from dtask.resubmits import resubmit
 from dtask.roles import role_of
 from dtask.search import Search
 from dtask.search import add as add_search
-from dtask.spec import Call, Options, R, ScheduleOptions, warn_about_namespace
+from dtask.spec import Call, Options, R, ScheduleOptions
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
@@ -38,8 +37,6 @@ from dtask.values.results import exact
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
-
-    from dtask.app import App
 
 T = TypeVar("T")
 Page = TypeVar("Page", w.ListTasksResponse, w.ListRunsResponse, w.ListJournalResponse)
@@ -63,10 +60,11 @@ class Submitted(Generic[R]):
         self.id = id
         self.created = created
         """False when this id had been accepted before, or when it is the id of the task that holds `unique`."""
-        if interception.cluster is not None:
-            # The task exists only in the test's stand-in, also after its block has ended.
-            words = copy.copy(words)
-            words._local = interception.cluster
+        if interception.cluster or interception.runs or interception.working:
+            # The task exists only in the test's stand-in or scheduler, also after its block has ended.
+            if (route := (words._stand_in(), interception.nodes_of(words))) != (words._local, words._nodes):
+                words = copy.copy(words)
+                words._local, words._nodes = route
         self._words, self._call = words, call
         self._push: Push | None = None
 
@@ -111,8 +109,6 @@ class Words(Operations):
     """All calls, as coroutines."""
 
     _middleware: Sequence[Middleware[Sequence[submitting.Submission]]] = ()
-    _app: App | None = None
-    """The app that made this client."""
 
     def block(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine to its end, where that can be done without an event loop."""
@@ -133,7 +129,7 @@ class Words(Operations):
         When this returns it is on the disks of a majority. The same `id` with the same task is accepted once.
         """
         if task._is_by_name:
-            task = by_name.resolve(task, self._app, options, is_submit=True)
+            task = by_name.resolve(task, self, options)
         return await submitting.one(self, task, {"id": id, "at": at, "delay": delay, **options})
 
     async def _send(self, task: Call[R], request: w.SubmitTaskRequest) -> Submitted[R]:
@@ -144,20 +140,19 @@ class Words(Operations):
             answer = await self._call("SubmitTask", request, w.SubmitTaskResponse, 0.0, streamed)
         except DTaskError as error:
             answer = await resubmit(self, task, request, error, clock.monotonic() + self._nodes._patience)
-        return self._handle(task, request.task, answer, pushes)
+        return self._handle(task, answer, pushes)
 
-    def _handle(
-        self, task: Call[R], spec: t.TaskSpec, accepted: w.SubmitTaskResponse, pushes: dict[int, Push]
-    ) -> Submitted[R]:
+    def _handle(self, task: Call[R], accepted: w.SubmitTaskResponse, pushes: dict[int, Push]) -> Submitted[R]:
         submitted = Submitted(self, accepted.id, accepted.created, task)
         submitted._push = pushes.pop(accepted.incarnation, None)
-        if "/" in submitted.id:
-            warn_about_namespace(spec, submitted.id)
         # The id of a step, child or hook starts with that of its task. A context's id includes the namespace.
         if not submitted.created and (context := current.get()):
             if f"/{role_of(context.task_id).root}".endswith(f"/{submitted.id}"):
-                problem = f"task {submitted.id} has submitted its own unique key or id, which creates no successor"
-                warn_once("successor", task.type, f"{problem}; raise dtask.Again, or use another key and id")
+                raise Conflict(
+                    "ID_CONFLICT",
+                    f"task {submitted.id} has submitted its own unique key or id, so no task was created; "
+                    "raise dtask.Again to continue later, or give the new task another key and id",
+                )
         return submitted
 
     async def submit_many(self, tasks: Iterable[Call[R]]) -> builtins.list[Submitted[R]]:
@@ -166,7 +161,7 @@ class Words(Operations):
         The tasks before the refused one are accepted, and later ones may be. Give them ids to repeat the call safely.
         """
         submitted: builtins.list[Submitted[R]] = []
-        for batch in _batches(tasks, self._app):
+        for batch in _batches(tasks, self):
             submitted += await submitting.many(self, batch)
         return submitted
 
@@ -195,7 +190,7 @@ class Words(Operations):
                     raise
             # The cluster reports a resend as a repeat, but only this call can have used such an id.
             result.accepted.created |= result.accepted.id == f"{request.request_id}:{len(submitted)}"
-            submitted.append(self._handle(task, spec, result.accepted, pushes))
+            submitted.append(self._handle(task, result.accepted, pushes))
         return submitted
 
     async def schedule(
@@ -216,12 +211,11 @@ class Words(Operations):
         if (cron is None) == (every is None):
             raise ValueError("a schedule requires exactly one of cron= and every=; use submit() for a one-off task")
         if extra := {name for name, value in (task.when or {}).items() if (name, value) != ("id", id)}:
-            warn_once("schedule", task.type, f"schedule {id!r} ignores its call's options {sorted(extra)}; remove them")
-        spec = by_name.resolve(task, self._app, options).spec(id, cron=cron, every=every, **options)
+            raise TypeError(f"schedule {id!r} has a call with the option {min(extra)!r}; remove that option")
+        spec = by_name.resolve(task, self, options).spec(id, cron=cron, every=every, **options)
+        await namespaces.check(spec, self)
         await self._offload(spec)
-        declared = Task.of(await schedules.declare(self._call, spec), self._store)
-        warn_about_namespace(spec, declared.id)
-        return declared
+        return Task.of(await schedules.declare(self._call, spec), self._store)
 
     async def result(self, task: Submitted[R] | str, timeout: Duration | None = None) -> R:
         """Waits until a task has finished and returns its result. Given an id, it returns plain JSON values."""
@@ -273,11 +267,8 @@ class Words(Operations):
                 )
             if answer.HasField("execution"):
                 return read(await self._blobs.load(answer.execution.output))
-            request = w.ListExecutionsRequest(
-                task_id=task.id, run=run.number, order_by="id desc", page_size=1, view=t.VIEW_FULL
-            )
-            found = await self._call("ListExecutions", request, w.ListExecutionsResponse)
-            return read(await self._blobs.load(found.executions[0].output))
+            found = await self._latest_execution(task.id, run.message, t.VIEW_FULL)
+            return read(await self._blobs.load(found[0].output))
         raise task_failure(task.id, status, run.reason if run is not None else "", answer.error_class)
 
     async def wait(self, id: str, timeout: Duration | None = None, *, run: int | None = None) -> Task:
@@ -327,7 +318,7 @@ class Words(Operations):
         """Tasks that match, the newest first, without payloads. Pages are fetched as they are needed.
 
         `recurring=True` selects schedules that have not ended, and `recurring=False` selects one-off tasks.
-        If the history database is unavailable or behind, a `RuntimeWarning` follows the known tasks.
+        If the history database is unavailable or behind, Unreachable is raised after the known tasks.
         """
         recurring = None if recurring is None else named("recurring", flag, recurring)
         request = w.ListTasksRequest(
@@ -368,18 +359,17 @@ class Words(Operations):
         request: w.ListTasksRequest | w.ListRunsRequest | w.ListJournalRequest,
         kind: builtins.type[Page],
     ) -> AsyncIterator[Page]:
-        """Fetches every page of a list. Warns after the last one if rows may be missing."""
-        partial = False
+        """Fetches every page of a list. Raises after the last one if rows may be missing."""
+        is_partial = False
         while True:
             page = await self._call(method, request, kind)
-            partial |= page.partial
+            is_partial |= page.partial
             yield page
             if not page.next_page_token:
                 break
             request.page_token = page.next_page_token
-        if partial:
-            detail = "the list may be incomplete, because the history database is unavailable or behind"
-            warnings.warn(detail, RuntimeWarning, stacklevel=2)
+        if is_partial:
+            raise incomplete("the list may be incomplete")
 
     async def steps(self, id: str, *, run: int | None = None) -> dict[str, Step]:
         """The steps of the latest run, or of a certain one, by their names."""
@@ -483,14 +473,14 @@ class Words(Operations):
         return Task.of(await self._call(method, request, t.Task), self._store)
 
 
-def _batches(tasks: Iterable[Call[R]], app: App | None) -> Iterator[list[Call[R]]]:
+def _batches(tasks: Iterable[Call[R]], client: Words) -> Iterator[list[Call[R]]]:
     batch: list[Call[R]] = []
     size = 0
     for task in tasks:
         if batch and (len(batch) == BATCH_TASKS_MAX or size + len(task.payload) > BATCH_BYTES_MAX):
             yield batch
             batch, size = [], 0
-        batch.append(by_name.resolve(task, app, {}, is_submit=True) if task._is_by_name else task)
+        batch.append(by_name.resolve(task, client, {}) if task._is_by_name else task)
         size += len(task.payload)
     if batch:
         yield batch

@@ -58,7 +58,7 @@ def revoke(broker: Broker, id: str, terminate: bool) -> None:
     if (first := find(client, name)) is None and not _record(client, name):
         first = find(client, name)
     is_running = False
-    for task in [*client.list(prefix=f"{name}:"), *([first] if first else [])]:
+    for task in [*client.list(prefix=f"{name}:", status=("waiting", "ready", "running")), *([first] if first else [])]:
         if task.type != RECORD and task.status not in ENDED:
             is_running |= not _cancel(client, task.id, terminate)
     backend = broker.app.backend

@@ -20,7 +20,7 @@ from dtask.app import App
 from dtask.client import PATIENCE
 from dtask.django import api, handler, install, install_relay, messages
 from dtask.django.storage import StorageStore
-from dtask.errors import Invalid, NotFound, TaskFailed
+from dtask.errors import Invalid, NotFound, TaskFailed, incomplete
 from dtask.model import ENDED, Task
 from dtask.outbox.database import Database
 from dtask.outbox.insert import qualified
@@ -71,10 +71,15 @@ class Backend(api.BaseTaskBackend):  # type: ignore[misc]
 
     def _new_app(self) -> App:
         store = self.options.get("store") or None
-        if isinstance(alias := "default" if store is True else store, str):
-            if alias not in storages.backends:
-                raise ValueError(f"store is {store!r}; expected True, an alias of STORAGES or a dtask.blobs.Store")
-            store = StorageStore(alias)
+        if store is True:
+            raise ValueError(
+                'store must name a private storage of STORAGES, as in "store": "tasks"; '
+                'to keep the default storage, which is often public, write "store": "default"'
+            )
+        if isinstance(store, str):
+            if store not in storages.backends:
+                raise ValueError(f"store is {store!r}; expected an alias of STORAGES or a dtask.blobs.Store")
+            store = StorageStore(store)
         app = App(server=self.options.get("server"), access=self.options.get("access"), store=store)
         install(app)
         app.on_load(lambda: handler.register(app))
@@ -93,8 +98,7 @@ class Backend(api.BaseTaskBackend):  # type: ignore[misc]
                 problem = 'The outbox\'s relay can make transactions fail with "database is locked".'
                 hint = 'Set "transaction_mode": "IMMEDIATE" in the OPTIONS of the database.'
                 yield checks.Warning(problem, hint, id="dtask.W001")
-        store = self.options.get("store")
-        if isinstance(alias := "default" if store is True else store, str) and alias:
+        if isinstance(alias := self.options.get("store"), str) and alias:
             if getattr(storages[alias], "base_location", None) == "":
                 hint = "Set MEDIA_ROOT, or name another storage, that all processes can reach."
                 yield checks.Error("The store would be each process's current directory.", hint, id="dtask.E002")
@@ -173,6 +177,8 @@ class Backend(api.BaseTaskBackend):  # type: ignore[misc]
         request = w.ListExecutionsRequest(task_id=task.id, page_size=1_000, view=t.VIEW_BRIEF)
         while True:
             page = finish(self.app.client.words._call("ListExecutions", request, w.ListExecutionsResponse))
+            if page.partial and len(page.executions) < (task.last_run.attempts if task.last_run else 0):
+                raise incomplete(f"cannot read all attempts of task {task.id}")
             yield from page.executions
             if not page.next_page_token:
                 return

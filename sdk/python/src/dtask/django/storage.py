@@ -13,7 +13,7 @@ from dtask.blobs import Folder
 class StorageStore:
     """Keeps each value as `<prefix><first 2 digits of the key>/<key>`. It takes a storage or an alias of STORAGES."""
 
-    def __init__(self, storage_or_alias: Any = "default", prefix: str = "dtask/") -> None:
+    def __init__(self, storage_or_alias: Any, prefix: str = "dtask/") -> None:
         self._given, self._prefix = storage_or_alias, prefix
 
     def _locate(self, key: str) -> tuple[Any, str]:

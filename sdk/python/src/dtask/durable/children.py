@@ -251,7 +251,7 @@ class Children:
             )
         try:
             call._check_values()
-            encoded = _spec(by_name.resolve(call, self._app, {})).SerializeToString(deterministic=True)
+            encoded = _spec(call, self._app).SerializeToString(deterministic=True)
         except (TypeError, ValueError) as error:
             raise ReplayError(f"the task of `{name}` is invalid: {error}") from None
         if encoded != self._encoded:
@@ -259,10 +259,12 @@ class Children:
         return self._encoded
 
 
-def _spec(call: Call[Any]) -> t.TaskSpec:
+def _spec(call: Call[Any], app: App | None) -> t.TaskSpec:
     """As for a workflow's step, the app's hooks and the function's declared `name` do not apply."""
-    given = call.merged({})
     function = call.app.tasks.get(call.type) if call.app else None
+    if call._is_by_name and (function := by_name.declaration(call.type, app, app.access.servers if app else ())):
+        call = by_name.declared(call, function, function._options)
+    given = call.merged({})
     if function and given.get("name") == function._options.get("name"):
         given.pop("name", None)
     if refused := {option for option in given.keys() & _REFUSED_OPTIONS if given.pop(option)}:

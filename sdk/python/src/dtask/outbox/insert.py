@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from dtask import by_name, interception, submitting
+from dtask import by_name, interception, namespaces, submitting
 from dtask.errors import Invalid
 from dtask.outbox.job import Job
 from dtask.outbox.table import Table
@@ -17,15 +17,13 @@ from dtask.words import Submitted, Words
 
 _PAYLOAD_BYTES_MAX, _UNIQUE_BYTES_MAX, _NAME_CHARS_MAX, _TAGS_MAX = 1 << 20, 1 << 10, 128, 32
 _ID = re.compile(r"([a-z0-9][a-z0-9-]{0,31}/)?[A-Za-z0-9][A-Za-z0-9._:-]*")
-# The idempotency key of a durable step is also valid as an id.
-_STEP_KEY = re.compile(r".+:\d+:.+@.+")
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\ufeff]")
 
 
 async def insert(table: Table, words: Words, call: Call[R], given: Mapping[str, Any]) -> Submitted[R]:
     """Runs the submit middleware around the insert. `given` has the task's `id`, `at`, `delay` and options."""
     if call._is_by_name:
-        call = by_name.resolve(call, words._app, given, is_submit=True)
+        call = by_name.resolve(call, words, given)
     if interception.cluster is not None:
         # A test's stand-in for the cluster has no relay, so it gets the task now.
         return await submitting.one(words, call, given)
@@ -33,10 +31,13 @@ async def insert(table: Table, words: Words, call: Call[R], given: Mapping[str, 
 
     async def write() -> list[Submitted[R]]:
         spec = submitting.build_spec(call, submission._given())
+        # The producer's access token has no effect on the namespace.
+        await namespaces.check(spec, None)
         spec.id = qualified(spec.id)
         await words._offload(spec)
         _check(spec)
-        return [Job(words, submission.id, call, spec.id, await table.insert(spec.id, spec.SerializeToString()))]
+        seq = await table.insert(spec.id, spec.SerializeToString())
+        return [Job(words, submission.id, call, spec, seq, submission._is_id_generated)]
 
     return (await submitting._through_middleware(words, [submission], write))[0]
 
@@ -44,7 +45,7 @@ async def insert(table: Table, words: Words, call: Call[R], given: Mapping[str, 
 def qualified(id: str) -> str:
     """The id with this process's namespace, which the process of the relay may not share."""
     namespace = os.environ.get("DTASK_NAMESPACE")
-    return f"{namespace}/{id}" if namespace and "/" not in id and not _STEP_KEY.fullmatch(id) else id
+    return f"{namespace}/{id}" if namespace and "/" not in id and not namespaces.STEP_KEY.fullmatch(id) else id
 
 
 def _check(spec: t.TaskSpec) -> None:
@@ -52,7 +53,7 @@ def _check(spec: t.TaskSpec) -> None:
     if (size := len(spec.payload) + sum(step.ByteSize() for step in spec.steps)) > _PAYLOAD_BYTES_MAX:
         detail = f"the payload is {size} bytes, but the limit is 1 MiB; configure a store for large values"
         raise Invalid("PAYLOAD_TOO_LARGE", detail)
-    if not (_STEP_KEY.fullmatch(spec.id) or (_ID.fullmatch(spec.id) and len(spec.id) <= _NAME_CHARS_MAX)):
+    if not (namespaces.STEP_KEY.fullmatch(spec.id) or (_ID.fullmatch(spec.id) and len(spec.id) <= _NAME_CHARS_MAX)):
         raise Invalid("FIELD_INVALID", f"the id {spec.id!r} is invalid; use up to 128 letters, digits and . _ : -")
     for field in ("type", "queue", "name", "owner"):
         if len(name := getattr(spec, field)) > _NAME_CHARS_MAX or name != name.strip() or _CONTROL.search(name):

@@ -8,22 +8,28 @@ import math
 from dtask import clock, waits
 from dtask.errors import NotFound, refusal
 from dtask.outbox.relay import Relay
+from dtask.outbox.review import WINDOW_MS, cluster_field, content
 from dtask.outbox.table import opened
 from dtask.spec import Call, R
 from dtask.times import Duration, seconds
+from dtask.v1 import types_pb2 as t
 from dtask.words import Submitted, Words
 
 # How long `result` waits for a row that it cannot see, because another thread may be about to commit it.
 COMMIT_SECONDS = 5.0
 _POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.05, 1.0
+# `dtask.v1.Cluster.now`.
+_NOW_FIELD = 28
 
 
 class Job(Submitted[R]):
     """A task in the outbox. `created` is always True, because the cluster has not seen the task yet."""
 
-    def __init__(self, words: Words, id: str, call: Call[R], task_id: str, seq: int) -> None:
+    def __init__(self, words: Words, id: str, call: Call[R], spec: t.TaskSpec, seq: int, is_id_new: bool) -> None:
         super().__init__(words, id, True, call)
-        self._row = task_id, seq
+        self._row, self._content, self._inserted_at = (spec.id, seq), content(spec), clock.monotonic()
+        self._is_id_new = is_id_new
+        """It is known that the id names no earlier task."""
 
     async def _await_acceptance(self, words: Words, timeout: Duration | None) -> Duration | None:
         """Waits until the row is relayed.
@@ -38,7 +44,7 @@ class Job(Submitted[R]):
             # The row comes first, because until it is relayed the id may belong to an earlier task.
             if self._is_pending(relays) if words._blocking else await asyncio.to_thread(self._is_pending, relays):
                 seen_at = clock.monotonic()
-            elif await self._exists(words):
+            elif await self._exists(words, is_row_gone=bool(relays)):
                 return None if timeout is None else max(until - clock.monotonic(), 0.0)
             elif relays and clock.monotonic() - seen_at > COMMIT_SECONDS:
                 raise NotFound(
@@ -66,9 +72,23 @@ class Job(Submitted[R]):
                     raise refusal(reason, f"task {self.id} was refused, and stays in dtask_outbox: {detail}")
         return False
 
-    async def _exists(self, words: Words) -> bool:
+    async def _exists(self, words: Words, *, is_row_gone: bool) -> bool:
+        """Whether the id names the row's task, and not another one that has the same id."""
         try:
-            await words._get(self.id)
+            task = await words._get(self.id)
         except NotFound:
+            self._is_id_new = True
             return False
-        return True
+        is_same_call = content(task) == self._content
+        if not (is_same_call or task.revision > 1):
+            return False
+        if self._is_id_new:
+            return True
+        # The clock of this machine may differ from the cluster's.
+        elapsed_us = (clock.monotonic() - self._inserted_at) * 1e6
+        now = await cluster_field(words, "GetCluster", _NOW_FIELD)
+        # As in any submit, the same call is a repeat while its id is reserved. A row that still waits may outlast that.
+        relayed_at = now - elapsed_us if is_row_gone else now
+        is_reserved = not task.finished_at or task.finished_at > relayed_at - WINDOW_MS * 1_000
+        self._is_id_new = task.created_at >= now - elapsed_us or (is_same_call and is_reserved)
+        return self._is_id_new

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from dtask import interception
 from dtask.app import App
 from dtask.client import Client
 from dtask.outbox.batch import Batch, log
@@ -44,7 +43,7 @@ class Relay:
                 with opened(self.connect) as table:
                     while not stop.is_set():
                         # A test's stand-in for the cluster must not consume real rows.
-                        if interception.cluster is not None or not sweep(table, client, stop):
+                        if client.words._stand_in() is not None or not sweep(table, client, stop):
                             stop.wait(POLL_SECONDS)
                         pause = POLL_SECONDS
             except Exception as error:

@@ -22,11 +22,11 @@ from dtask.v1 import types_pb2 as t
 from dtask.words import Words
 
 # The cluster's deduplication window, which is also its shortest retention.
-_WINDOW_MS = 3_600_000
+WINDOW_MS = 3_600_000
 # Covers a lease, a postponement and a difference between the clocks.
 _MARGIN_MS = 600_000
-_RESERVED_MS = _WINDOW_MS - _MARGIN_MS
-# `dtask.v1.Settings.retain`. The SDK does not include the messages of the cluster service.
+_RESERVED_MS = WINDOW_MS - _MARGIN_MS
+# `dtask.v1.Settings.retain`.
 _RETAIN_FIELD = 5
 _UUID = re.compile(r"(.*/)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
@@ -44,12 +44,12 @@ def review(words: Words, row: Row, spec: t.TaskSpec) -> Literal["send", "accepte
         age_ms = row.age_ms if has_history else max(row.age_ms, row.tried_ms)
         if row.tries == 0 or age_ms <= _RESERVED_MS:
             return "send"
-        kept_ms = _retention_ms(words, spec) if has_history else _WINDOW_MS
+        kept_ms = _retention_ms(words, spec) if has_history else WINDOW_MS
         return "unknown" if age_ms > kept_ms - _MARGIN_MS else "send"
     finished_ms = task.finished_at / 1000 if task.finished_at else math.inf
     # An application can use its own id again once that is free, even a UUID.
     is_earlier = finished_ms < row.due_ms - _MARGIN_MS
-    if not is_earlier and _UUID.fullmatch(spec.id) and (task.revision > 1 or _content(task) == _content(spec)):
+    if not is_earlier and _UUID.fullmatch(spec.id) and (task.revision > 1 or content(task) == content(spec)):
         return "accepted"
     is_reserved = clock.time_us() / 1000 - finished_ms <= _RESERVED_MS
     return "send" if is_reserved or (is_earlier and row.tries == 0) else "unknown"
@@ -78,15 +78,20 @@ def _retention_ms(words: Words, spec: t.TaskSpec) -> float:
     retain = spec.retain
     if not spec.HasField("retain"):
         try:
-            settings = finish(words._call("ClusterService/GetSettings", Empty(), Empty))
+            retain = finish(cluster_field(words, "GetSettings", _RETAIN_FIELD))
         except DTaskError as error:
             if error.reason != "FORBIDDEN":
                 raise
-            return _WINDOW_MS
-        fields: Any = UnknownFieldSet(settings)
-        retain = next((it.data for it in fields if it.field_number == _RETAIN_FIELD), -1)
+            return WINDOW_MS
     return math.inf if retain < 0 else retain
 
 
-def _content(task: t.Task | t.TaskSpec) -> list[tuple[str, bytes]]:
+async def cluster_field(words: Words, method: str, number: int) -> int:
+    """An integer field of a response of the cluster service, whose messages the SDK lacks; -1 if it is absent."""
+    fields: Any = UnknownFieldSet(await words._call(f"ClusterService/{method}", Empty(), Empty))
+    return next((it.data for it in fields if it.field_number == number), -1)
+
+
+def content(task: t.Task | t.TaskSpec) -> list[tuple[str, bytes]]:
+    """The types and payloads of a task or of its steps."""
     return [(it.type, it.payload) for it in task.steps] or [(task.type, task.payload)]

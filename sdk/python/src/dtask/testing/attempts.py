@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -15,6 +14,7 @@ from dtask.context import Upstream
 from dtask.errors import ValueRefused
 from dtask.model import Progress
 from dtask.task import Ending
+from dtask.testing.cluster import LocalCluster
 from dtask.testing.runner import InlineError
 from dtask.times import Duration, milliseconds, seconds
 from dtask.v1 import worker_pb2 as w
@@ -77,8 +77,8 @@ def run(
     `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned. An argument, result or
     saved value that would change raises its error here.
 
-    For an upstream that did not succeed, pass a `dtask.Upstream`. If the task submits others, run it under `capture`
-    or `inline`. Otherwise those submits go to the app's cluster, with a RuntimeWarning unless that is a `Scheduler`.
+    For an upstream that did not succeed, pass a `dtask.Upstream`. No request reaches a real cluster: unless it goes
+    to a `Scheduler`, a submit is captured. To see or run such tasks, call this under `capture` or `inline`.
     """
     if task.app._loader.has_async:
         task.app.load()
@@ -112,7 +112,8 @@ async def run_async(
     bench = _Bench(task)
     kept = values.to_json(saved)
     before = values.to_json({name: _upstream(value) for name, value in (upstreams or {}).items()})
-    with captured(), forks.separated():
+    stand_in = LocalCluster([task.app], runs=False, propagate=False)
+    with captured(), forks.separated(), interception.added(interception.runs, stand_in):
         for number in range(1, most + 1):
             assignment = w.AttemptAssignment(
                 token=number,
@@ -166,9 +167,7 @@ class _Bench:
 
     async def attempt(self, assignment: w.AttemptAssignment, cancel_after: float | None) -> w.AttemptReport:
         attempts, begun = self._attempts, lease.now()
-        variables = contextvars.copy_context()
-        variables.run(interception.in_test_run.set, True)
-        variables.run(attempts.open, begun, time.time_ns() // 1000, assignment, begun, 1)
+        attempts.open(begun, time.time_ns() // 1000, assignment, begun, 1)
         while attempts.running:
             now = lease.now()
             if cancel_after is not None and now >= begun + cancel_after:

@@ -21,11 +21,13 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
+from typing import Any
 from urllib.parse import quote
 
 from dtask import interception
+from dtask.access import Access
 from dtask.app import App
-from dtask.client import Client
+from dtask.client import AsyncClient, Client
 from dtask.clock import monotonic
 from dtask.errors import DTaskError
 from dtask.testing.ports import reserve
@@ -67,7 +69,7 @@ class Scheduler:
         until = monotonic() + START_SECONDS
         patience = 0.2
         while True:
-            with Client(self.address, patience=patience) as client:
+            with Client(access=Access((self.address,)), patience=patience) as client:
                 try:
                     next(client.list(page_size=1), None)
                     return self
@@ -85,9 +87,20 @@ class Scheduler:
 
     @contextmanager
     def working(self, app: App) -> Iterator[None]:
-        """A worker in a thread of this process, so that handlers see what the test has patched."""
+        """A worker in a thread of this process, so that handlers see what the test has patched.
+
+        Meanwhile, the app's clients use this scheduler, and so does any other client of a real cluster.
+        """
+        access = Access((self.address,))
+        client, asynchronous = Client(access=access), AsyncClient(access=access)
+        block = interception.Working(app, client.words._nodes, asynchronous._nodes)
+        with interception.added(interception.working, block), self._worker(app, access):
+            yield
+
+    @contextmanager
+    def _worker(self, app: App, access: Any) -> Iterator[None]:
         name = f"test-{uuid.uuid4().hex[:8]}"
-        worker = Worker(app, server=self.address, name=name, drain_timeout=1, processes=0)
+        worker = Worker(app, access=access, name=name, drain_timeout=1, processes=0)
         loop = asyncio.new_event_loop()
         serving = loop.create_task(worker.serve())
 
