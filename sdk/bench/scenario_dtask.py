@@ -16,7 +16,7 @@ WORKER = [sys.executable, "-m", "dtask", "work", f"{__name__}:app", "--processes
 WORKER += ["--lease", "20s"]
 CANCEL_HOOK = "on_finish"
 OPTIONS = {"countdown": "delay", "expires": "queue_timeout", "task_id": "id", "priority": "priority"}
-app = dtask.App(exact_values=True)
+app = dtask.App()
 
 
 @app.task

@@ -3,7 +3,6 @@
 import time
 import timeit
 import uuid
-import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime, timezone
@@ -58,7 +57,6 @@ def greet(customer: Customer) -> None: ...
 
 
 def main() -> None:
-    warnings.simplefilter("ignore")
     now = datetime.now(timezone.utc)
     row = {"id": 17, "email": "ada@shop.example", "score": 0.25, "active": True, "tags": ["new", "eu"]}
     rows = [{**row, "id": number} for number in range(100)]
@@ -72,7 +70,7 @@ def main() -> None:
         "1,000 ids": lambda: export.call(ids),
         "dataclass": lambda: confirm.call(order),
         "model": lambda: greet.call(customer),
-        "converted": lambda: untyped.call(order.id, {"at": now}),
+        "converted": lambda: export.call((1, 2, 3)),  # type: ignore[arg-type]
     }
     for name, call in calls.items():
         least = min(timeit.repeat(call, timer=time.process_time, number=200, repeat=20))

@@ -353,6 +353,38 @@ def test_program_without_a_store_gets_errors_that_name_it(dtask_scheduler: Sched
             shop.client.submit(dtask.Call(shop.raw.type, BIG.encode()), retries=0).result(WAIT)
 
 
+def test_no_reader_without_a_store_takes_a_reference_for_the_value(dtask_scheduler: Scheduler, store: Memory) -> None:
+    plain = Shop(dtask_scheduler, None)
+    shop = Shop(dtask_scheduler, store, plain.prefix)
+    with dtask_scheduler.working(shop.app):
+        job = shop.repeat.options(on_finish=shop.hook, hook_queue="held", hook_retries=0)
+        shop.client.queue("held").pause()
+        done = shop.client.wait(job.submit(MEDIUM).id, WAIT)
+        order = shop.order.submit(MEDIUM)
+        wait_for_event(shop.client, order.id, "early")
+    assert done.last_run
+    execution, client = done.last_run.message.execution_id, plain.client
+    for read in (
+        lambda: client.get(done.id).payload,
+        lambda: client.wait(done.id).payload,
+        lambda: client.result(done.id),
+        lambda: client.result_text(done.id),
+        lambda: client.output(execution),
+        lambda: list(client.journal(order.id)),
+    ):
+        with pytest.raises(dtask.StoreError, match="STORE_NOT_CONFIGURED"):
+            read()
+    with dtask_scheduler.working(plain.app):
+        client.queue("held").resume()
+        order.send("early")
+        later = [it.options(after_task=done.id).submit().id for it in (plain.join, plain.sizes)]
+        for id in (*later, next(client.list(type=plain.hook.type)).id):
+            with pytest.raises(dtask.TaskFailed, match="STORE_NOT_CONFIGURED"):
+                client.result(id, WAIT)
+        with pytest.raises(dtask.TaskFailed, match="STORE_NOT_CONFIGURED"):
+            order.result(WAIT)
+
+
 def test_pool_children_use_the_store_and_the_node_does_not_grow(tmp_path: Path) -> None:
     source = "import dtask, os\napp = dtask.App()\n@app.task\ndef echo(text: str):\n    return [os.getppid(), text]\n"
     (tmp_path / "pooled.py").write_text(source)

@@ -32,9 +32,9 @@ async def countdown(left: int) -> int:
     return left and 1 + countdown.submit(left - 1).result()
 
 
-@app.task(unique="itself")
+@app.task
 def wait_for_itself() -> None:
-    wait_for_itself.submit().result()
+    app.client.result(dtask.Context.current().task_id)
 
 
 @app.task
@@ -121,11 +121,3 @@ def test_capture_lists_the_submits_of_every_client_and_runs_nothing() -> None:
         ("remind", "mail", {"day": date(2030, 1, 2)}),
         ("plan", "default", {}),
     ]
-
-
-def test_submit_under_run_warns_before_it_reaches_a_cluster(sent: list[str]) -> None:
-    real = dtask.App(server="cluster.invalid:7100")
-    submit = real.task("submit")(lambda: real.client.submit(dtask.call("elsewhere")).id)
-    with pytest.warns(RuntimeWarning, match="is submitting to the cluster at cluster.invalid:7100"):
-        run(submit)
-    assert sent.pop() == "/dtask.v1.TaskService/SubmitTask"

@@ -26,7 +26,7 @@ class Queue(str, Enum):
 @pytest.mark.parametrize(
     ("option", "value"),
     [
-        *[("retries", it) for it in (-0.5, True, -1, float("inf"), "many", [1])],
+        *[("retries", it) for it in (-0.5, 7.5, True, -1, float("inf"), "many", [1])],
         *[("broadcast", it) for it in ("no", "", 2, ["w1"])],
         *[("timeout", it) for it in (True, float("nan"), float("inf"), LATER)],
         *[("delay", it) for it in (True, LATER, "soon")],
@@ -100,6 +100,10 @@ def test_iterator_applies_to_every_call() -> None:
     assert [after.call().spec("").after_task for _ in range(2)] == [["a", "b"]] * 2
 
 
-def test_time_zone_of_an_interval_is_accepted_with_a_warning(dtask_client: dtask.Client) -> None:
-    with pytest.warns(UserWarning, match="has no effect without cron="):
-        dtask_client.schedule("zoned", job.call(), every="1d", timezone="Europe/Paris")
+def test_time_zone_is_updated_only_for_a_cron_schedule(dtask_client: dtask.Client) -> None:
+    dtask_client.schedule("zoned", job.call(), cron="0 2 * * *")
+    updated = dtask_client.update("zoned", timezone="Europe/Paris").message
+    assert (updated.cron_expr, updated.timezone) == ("0 2 * * *", "Europe/Paris")
+    dtask_client.schedule("interval", job.call(), every="1d", timezone="UTC")
+    with pytest.raises(ValueError, match="has no effect without cron="):
+        dtask_client.update("interval", timezone="Europe/Paris")

@@ -299,6 +299,51 @@ def test_result_waits_for_the_relay(shop: Shop, dtask_scheduler: Scheduler, monk
     assert exists(shop.client, holder.id) and shop.rows() == []
 
 
+@pytest.mark.parametrize("is_installed", [False, True])
+def test_result_is_never_that_of_an_earlier_task_with_the_id(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_installed: bool
+) -> None:
+    monkeypatch.setattr(job, "COMMIT_SECONDS", 0.0)
+    with Scheduler(clock=datetime.now(timezone.utc)) as scheduler:
+        with closing(Shop(str(tmp_path / "shop.db"), scheduler.address)) as shop, scheduler.working(shop.app):
+            if is_installed:
+                outbox.install(shop.app, partial(connect, shop.url))
+            count = shop.app.tasks[shop.echo.type].signature
+            monkeypatch.setattr(count, "function", lambda text: f"{text} {shop.ran.append(text) or len(shop.ran)}")
+            first = shop.add("a", id="order")
+            shop.relay()
+            assert first.result(30) == "a 1"
+            repeat, other = (shop.add(it, id="order") for it in "ab")
+            shop.relay()
+            assert repeat.result(30) == "a 1"
+            with pytest.raises(dtask.Conflict if is_installed else TimeoutError):
+                other.result(0.2)
+            scheduler.skip("2h")
+            reused = outbox.submit(shop.connection, shop.echo.call("a"), id="order")
+            with pytest.raises(dtask.NotFound if is_installed else TimeoutError):
+                reused.result(0.2)
+            shop.connection.commit()
+            with pytest.raises(TimeoutError):
+                reused.result(0.2)
+            shop.relay()
+            assert reused.result(30) == "a 2"
+
+
+def test_slash_in_an_id_needs_the_namespace_of_the_token(tmp_path: Path) -> None:
+    subprocess.run([BINARY, "cluster", "key", "key"], cwd=tmp_path, check=True)
+    with closing(Cluster(tmp_path, 1, "--cluster-key", "key")) as cluster:
+        for name, *scope in (("shop", "--namespace", "shop"), ("all",)):
+            words = "token", "create", name, "--role", "submit", *scope, "--out", name, "--cluster-key", "key"
+            cli(cluster.address, *words, cwd=tmp_path)
+        with closing(Shop(str(tmp_path / "shop.db"), cluster.address, access=tmp_path / "shop")) as shop:
+            assert shop.client.submit(shop.echo.call(), id="shop/order").id == "order"
+            with dtask.Client(cluster.address, access=tmp_path / "all") as everywhere:
+                # The token of a producer does not apply to its rows.
+                for submit in (partial(everywhere.submit, shop.echo.call()), shop.add):
+                    with pytest.raises(dtask.Invalid, match="would move the task to the queue 'shop/default'"):
+                        submit(id="shop/other")
+
+
 def test_relay_reconnects_and_waits_for_its_table(pg_shop: Shop, dtask_scheduler: Scheduler) -> None:
     shop, connections = pg_shop, []
 

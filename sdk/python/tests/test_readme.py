@@ -24,8 +24,8 @@ def folder(dtask_scheduler: Scheduler, tmp_path_factory: pytest.TempPathFactory)
     folder = tmp_path_factory.mktemp("readme")
     for name, text in FILES.items():
         (folder / name).write_text(text)
-    assert "$ python -m dtask work shop:app --processes" in README
-    worker = subprocess.Popen([sys.executable, "-m", "dtask", "work", "shop:app", "--processes", "2"], cwd=folder)
+    assert "$ python -m dtask work shop:app\n" in README
+    worker = subprocess.Popen([sys.executable, "-m", "dtask", "work", "shop:app"], cwd=folder)
     yield folder
     worker.terminate()
     assert worker.wait(20) == 0

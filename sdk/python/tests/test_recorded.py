@@ -43,9 +43,11 @@ def shown(found: dict[str, Any]) -> dict[str, str]:
     return {name: repr(sorted(it) if type(it) is set else it) + repr(type(it)) for name, it in found.items()}
 
 
-@pytest.mark.parametrize("mode", values.CASES)
-def test_values_are_read_as_they_were_stored(scheduler: Scheduler, mode: str, caplog: pytest.LogCaptureFixture) -> None:
-    program = values.Program(mode)
+@pytest.mark.parametrize(("mode", "is_checked"), [("exact", True), ("default", True), ("default", False)])
+def test_values_are_read_as_they_were_stored(
+    scheduler: Scheduler, mode: str, is_checked: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    program = values.Program(mode, is_checked)
     expected = shown({name: case.arrives for name, case in program.cases.items()})
     with program.app.client as client:
         # Repeating an id returns a handle that reads the result by its annotation.

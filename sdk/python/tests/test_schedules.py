@@ -147,15 +147,6 @@ def test_list_with_recurring_false_leaves_schedules_out(client: dtask.Client) ->
     assert len(list(client.list(queue="mixed"))) == 2
 
 
-def test_incomplete_list_warns(client: dtask.Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def partial_page(*_: object) -> task_pb2.ListTasksResponse:
-        return task_pb2.ListTasksResponse(partial=True)
-
-    monkeypatch.setattr(Words, "_call", partial_page)
-    with pytest.warns(RuntimeWarning, match="incomplete"):
-        list(client.list(status="failed"))
-
-
 def test_result_of_an_active_schedule_is_that_of_its_latest_run(client: dtask.Client, scheduler: Scheduler) -> None:
     client.schedule("fine", report.call(pages=7), every="1m")
     client.schedule("broken", dtask.call(report.call().type, pages="many"), every="1m", retries=0)

@@ -41,19 +41,18 @@ def returned(annotation, value, exact):
         (Account, Account(Plan.FREE)),
     ],
 )
-def test_exact_values_accept_choices_and_safe_strings(annotation, value):
-    assert returned(annotation, value, exact=True).value == value
+def test_choices_and_safe_strings_are_accepted(annotation, value):
+    assert [returned(annotation, value, exact).value for exact in (None, True)] == [value] * 2
 
 
 @pytest.mark.parametrize(
     ("annotation", "value"),
     [(str | Plan, Plan.FREE), (Account, Account(Plan.FREE, Plan.FREE)), (Charge, Refund(cents=1))],
 )
-def test_class_that_a_reader_could_expect_warns_or_is_refused_when_exact(annotation, value):
-    with pytest.warns(dtask.ValueWarning):
-        assert returned(annotation, value, exact=False).outcome == "succeeded"
-    with pytest.raises(dtask.ResultRefused):
-        returned(annotation, value, exact=True)
+def test_class_that_a_reader_could_expect_is_inexact(annotation, value):
+    assert returned(annotation, value, exact=False).outcome == "succeeded"
+    with pytest.raises(dtask.ResultInexact):
+        returned(annotation, value, exact=None)
 
 
 @pytest.mark.parametrize(
@@ -64,5 +63,6 @@ def test_class_that_a_reader_could_expect_warns_or_is_refused_when_exact(annotat
         (Estimate, Charge(cents=2**60 + 1)),
     ],
 )
-def test_wrong_member_of_a_union_and_rounded_number_fail(annotation, value):
-    assert "would arrive as" in returned(annotation, value, exact=False).error
+def test_wrong_member_of_a_union_and_rounded_number_are_inexact(annotation, value):
+    with pytest.raises(dtask.ResultInexact, match="would arrive as"):
+        returned(annotation, value, exact=None)

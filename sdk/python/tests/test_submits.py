@@ -1,4 +1,4 @@
-"""A submit applies its options, or warns about those that it drops. So do progress reports and results."""
+"""A submit applies its options, or is refused. A result is read as it was stored, or raises."""
 
 import asyncio
 import os
@@ -14,7 +14,7 @@ import dtask
 from dtask.testing import capture, inline, run
 
 LATER = datetime(2100, 1, 1, tzinfo=timezone.utc)
-app = dtask.App(exact_values=True)
+app = dtask.App()
 started, release = threading.Event(), threading.Event()
 
 
@@ -33,7 +33,7 @@ def audit(outcome: dtask.Outcome) -> str:
     return repr(outcome.arguments)
 
 
-@app.task(unique="chain")
+@app.task(unique="chain", retries=0)
 def chain() -> None:
     chain.submit()
 
@@ -59,55 +59,102 @@ def forget_warnings(monkeypatch):
         monkeypatch.setattr(dtask.notices, "_given", set())
 
 
-WARNINGS = [
-    ("the queue is 'invoice/bank'", lambda it: it.submit(CALL, id="invoice/42")),
-    ("namespace 'batch'", lambda it: it.submit_many([debit.options(id="batch/1").call(date.min)])),
-    ("namespace 'daily'", lambda it: it.schedule("daily/debit", CALL, every="1d")),
-    ("not debounced", lambda it: it.submit(CALL, unique="a", key="a", overlap="buffer_latest", delay="1h")),
-    ("creates no successor", lambda it: chain.submit().result(60)),
-    ("tags= replaces .*team", lambda it: it.submit(CALL, tags={"user": "7"})),
-    ("prefer= replaces .*zone", lambda it: debit.options(prefer={"disk": "ssd"})),
-    ("7.5 is used as 7", lambda it: it.submit(CALL, priority=7.5)),
-    ("step 'a' ignores it", lambda it: dtask.step("a", debit.options(owner="a").call(date.min))),
-    ("ignores its call's", lambda it: it.schedule("delayed", debit.options(delay=1).call(date.min), every="1d")),
-    ("value for prefer, retries, tags", lambda it: dtask.Client().submit(BY_NAME, queue="bank")),
-    ("value for prefer, queue", lambda it: dtask.step("a", BY_NAME)),
+REFUSALS = [
+    ("to the queue 'invoice/bank'", lambda it: it.submit(CALL, id="invoice/42")),
+    ("queue='batch/bank'", lambda it: it.submit_many([CALL, debit.options(id="batch/1").call(date.min)])),
+    ("such as 'daily:debit'", lambda it: it.schedule("daily/debit", CALL, every="1d")),
+    ("keeps the first payload", lambda it: it.submit(CALL, unique="a", key="a", overlap="buffer_latest", delay="1h")),
+    ("at= and delay=", lambda it: it.submit(CALL, at=LATER, delay=0)),
+    ("without cron=", lambda it: it.schedule("zoned", CALL, every="1d", timezone="Europe/Paris")),
+    ("option timezone", lambda it: it.submit(CALL, timezone="Europe/Paris")),
+    ("option traceparent", lambda it: it.schedule("traced", CALL, every="1d", traceparent="00-1-2-01")),
+    ("option priority", lambda it: it.submit(CALL, priority=7.5)),
+    ("'owner' is not a step option", lambda it: dtask.step("a", debit.options(owner="a").call(date.min))),
+    ("with the option 'delay'", lambda it: it.schedule("delayed", debit.options(delay=1).call(date.min), every="1d")),
+    ("unknown option 'delivry'", lambda it: dtask.App().task("typo", delivry="at_most_once")(lambda: None)),
+    ("'unique' is not a step option", lambda it: it.submit(dtask.steps(dtask.step("a", dtask.call("crawl"))))),
 ]
 
 
-@pytest.mark.parametrize(("message", "action"), WARNINGS, ids=[it for it, _ in WARNINGS])
-def test_surprise_warns_once_at_the_caller(client, message, action):
-    with pytest.warns(UserWarning, match=message) as caught:
+@pytest.mark.parametrize(("message", "action"), REFUSALS, ids=[it for it, _ in REFUSALS])
+def test_option_that_would_be_ignored_is_refused_before_any_effect(client, message, action):
+    before = client.count()
+    with pytest.raises((TypeError, ValueError, dtask.Invalid), match=message):
         action(client)
-        action(client)
-    assert [it.filename for it in caught if issubclass(it.category, UserWarning)] == [__file__]
+    assert client.count() == before
 
 
-def test_deliberate_options_do_not_warn(client, recwarn, monkeypatch):
-    client.submit(CALL, id="shop/debit", queue="shop/bank", tags={"team": "other", "user": "7"}, prefer={})
-    client.submit(BY_NAME)
+def test_id_may_have_the_namespace_of_the_queue_or_of_the_client(client, monkeypatch):
+    assert client.get(client.submit(CALL, id="shop/debit", queue="shop/bank").id).queue == "shop/bank"
     with capture(app):
         monkeypatch.setenv("DTASK_NAMESPACE", "shop")
-        client.submit(CALL, id="shop/debit")
-    assert not [it for it in recwarn if issubclass(it.category, UserWarning)]
+        assert client.submit(CALL, id="shop/debit").created
+        with pytest.raises(dtask.Invalid):
+            client.submit(CALL, id="other/debit")
 
 
-def test_delay_of_0_overrides_at_and_its_warning_is_never_an_error(client, caplog):
+def test_task_that_submits_its_own_unique_key_fails(client):
+    with pytest.raises(dtask.TaskFailed, match="has submitted its own unique key or id"):
+        chain.submit().result(60)
+
+
+def test_labels_merge_with_the_declared_ones():
+    given = {"tags": {"user": "7"}, "prefer": {"zone": "b", "disk": "ssd"}}
+    with capture(app) as tasks:
+        app.client.submit(CALL, **given)
+        app.client.submit(BY_NAME, **given)
+        debit.options(**given).options(prefer={}).submit(date.min)
+        debit.schedule("merged", {"day": date.min}, every="1d", **given)
+    merged = {"team": "shop", "user": "7"}, {"zone": "b", "disk": "ssd"}
+    assert [(it.message.tags, it.message.prefer) for it in tasks] == [merged] * 4
+    assert dtask.step("a", CALL, prefer={"disk": "ssd"}).prefer == {"zone": "a", "disk": "ssd"}
+    assert debit.options(prefer=None).call(date.min).spec("").prefer == {}
+
+
+def test_warning_is_logged_if_warnings_are_errors(caplog):
+    noisy = dtask.App().task("noisy")(lambda: dtask.Context.current().progress(1, "note", object()))
     with warnings.catch_warnings():
         warnings.simplefilter("error", UserWarning)
-        job = client.submit(CALL, at=LATER, delay=0)
-    assert "at= is ignored" in caplog.text and job.result(60) == "bank"
+        assert run(noisy).outcome == "succeeded"
+    assert "without its data" in caplog.text
 
 
 def test_call_by_name_gets_the_declared_options(client):
     jobs = [client.submit(BY_NAME), *client.submit_many([dtask.call("debit", date.min)])]
     assert [(it.result(60), client.get(it.id).message.max_retries) for it in jobs] == [("bank", 0)] * 2
     assert client.submit(BY_NAME, queue="other").result(60) == "other"
-    with pytest.warns(UserWarning, match="value for tags"):
-        assert client.submit(dtask.call("debit_by_name")).result(60) == "bank"
-        assert client.schedule("by-name", BY_NAME, every="1d").queue == "bank"
+    assert client.submit(dtask.call("debit_by_name")).result(60) == "bank"
+    schedule = client.schedule("by-name", BY_NAME, every="1d")
+    assert (schedule.queue, schedule.message.tags) == ("bank", {"team": "shop"})
+    with dtask.Client() as other:
+        assert other.submit(BY_NAME).result(60) == "bank"
     with pytest.raises(TypeError, match="pass keyword arguments"):
         dtask.call("undeclared", 1)
+
+
+def test_step_by_name_gets_the_options_of_a_type_that_is_declared_later():
+    late, call = dtask.App(), dtask.call("late-step")
+    own = dtask.step("b", call, queue="day", retries=0, no_retry_exit=[3], require={"disk": "ssd"})
+    workflow = dtask.steps(dtask.step("a", call), own)
+    late.task("late-step", queue="night", retries=2, no_retry_exit=[2], require={"region": "eu"})(lambda: None)
+    with capture(late) as tasks:
+        workflow.submit()
+    assert [(it.queue, it.max_retries, it.no_retry_exit, it.require) for it in tasks[0].message.steps] == [
+        ("night", 2, [2], {"region": "eu"}),
+        ("day", 0, [3], {"region": "eu", "disk": "ssd"}),
+    ]
+
+
+def test_call_by_name_takes_the_declaration_of_its_own_cluster_or_is_refused():
+    apps = [dtask.App(server=f"127.0.0.1:{port}") for port in (1, 2, 2)]
+    for queue, each in zip("abc", apps, strict=True):
+        each.task("twice", queue=queue)(lambda: None)
+    with capture(app) as tasks:
+        for sender in (dtask.Client("127.0.0.1:1"), apps[2].client, dtask.Client("127.0.0.1:3")):
+            sender.submit(dtask.call("twice"))
+        with pytest.raises(TypeError, match="several apps declare the type 'twice'"):
+            dtask.Client("127.0.0.1:2").submit(dtask.call("twice"))
+    assert [it.queue for it in tasks] == ["a", "c", "default"]
 
 
 def test_plain_call_gets_no_declared_options():
@@ -161,8 +208,8 @@ def test_output_of_a_command_is_available_as_text(client):
         version, word = (dtask.call("exec", argv=["printf", it]) for it in ("1.10", "word"))
         for call in (version, dtask.steps(dtask.step("a", version))):
             job = client.submit(call, queue="commands")
-            with pytest.warns(UserWarning, match="'1.10' is read as the number 1.1"):
-                assert client.result(job.id, 60) == 1.1
+            with pytest.raises(dtask.ResultInexact, match="'1.10' would be read as the number 1.1"):
+                client.result(job.id, 60)
             assert client.result_text(job.id) == "1.10"
         assert client.submit(word, queue="commands").result(60) == "word"
         for text in ("hello", "007", "one\ntwo", "1.10", '"a" and "b"', "null"):
@@ -179,11 +226,14 @@ def test_output_of_a_command_is_available_as_text(client):
 
 
 @pytest.mark.parametrize("text", ["1e-7", "0.00001", "1.5e21", "1.10", "1234e56", "1e00012", "1e99999"])
-def test_float_of_another_sdk_warns_only_as_the_output_of_a_command(text, recwarn):
-    assert dtask.Upstream("succeeded", text=text).value == float(text)
-    assert any(it.category is dtask.UsageWarning for it in recwarn) == (text not in ("1e-7", "0.00001", "1.5e21"))
-    with pytest.warns(dtask.UsageWarning):
-        dtask.values.from_result(text.encode(), "exec")
+def test_number_that_may_be_text_is_read_only_in_the_form_of_another_sdk(text):
+    if text in ("1e-7", "0.00001", "1.5e21"):
+        assert dtask.Upstream("succeeded", text=text).value == float(text)
+    else:
+        with pytest.raises(dtask.ResultInexact):
+            _ = dtask.Upstream("succeeded", text=text).value
+    with pytest.raises(dtask.ResultInexact):
+        dtask.values.from_result(text.encode(), "a", "exec")
 
 
 @pytest.mark.parametrize("data", ["x" * 4_095, object(), float("nan")], ids=["large", "object", "nan"])
@@ -194,15 +244,14 @@ def test_progress_drops_data_that_cannot_be_sent(data):
     assert (ended.outcome, ended.attempts, ended.progress) == ("succeeded", 1, dtask.Progress(1, "note"))
 
 
-def test_hook_gets_default_arguments_and_those_that_do_not_fit(caplog):
+def test_hook_gets_default_arguments_and_none_that_do_not_fit():
     def arguments(payload):
         return dtask.Outcome("a", "debit", "failed", payload_text=payload, app=app).arguments
 
     assert arguments('{"day":"0001-01-01"}') == {"day": date.min, "cents": 5}
-    assert arguments('{"day":"0001-01-01","cents":"a","b":1}') == {"day": date.min, "cents": "a", "b": 1}
-    assert [arguments(it) for it in ("", "[1]", "text")] == [{}, [1], "text"]
-    assert arguments('{"day":"0001-01-01","amount":7}') == {"day": date.min, "amount": 7}
-    assert caplog.text.count("the arguments of task a do not fit") == 5
+    for payload in ('{"day":"0001-01-01","cents":"a"}', '{"day":"0001-01-01","amount":7}', "", "[1]", "text"):
+        with pytest.raises(dtask.Fail, match="cannot decode the arguments of task a"):
+            arguments(payload)
 
 
 def test_hook_gets_neither_a_sentinel_nor_the_default_object_itself():
@@ -220,7 +269,9 @@ def test_inline_numbers_hooks_as_a_new_cluster_does():
 
 
 @pytest.mark.parametrize("read", [dtask.values.from_result, dtask.values.text_of])
-@pytest.mark.parametrize(("size", "end", "warning"), [(1, b"\xe9", "not UTF-8"), (65_535, b"", "last 64 KiB")])
-def test_output_that_is_not_read_whole_gives_a_warning(read, size, end, warning):
-    with pytest.warns(dtask.UsageWarning, match=warning):
-        assert read(b'"' + b"x" * size + end + b'"').count("x") == size
+def test_output_that_is_not_utf_8_raises_and_one_that_may_be_cut_warns(read):
+    with pytest.raises(dtask.ResultInexact, match="task a succeeded, .* not UTF-8") as error:
+        read(b"caf\xe9", "a")
+    assert error.value.output == b"caf\xe9"
+    with pytest.warns(dtask.UsageWarning, match="last 64 KiB"):
+        assert read(b'"' + b"x" * 65_535 + b'"', "a") == "x" * 65_535

@@ -1,6 +1,7 @@
 """The rule for values, and reading the values that 0.2.0 has stored, over generated annotations and values."""
 
 import collections
+import contextlib
 import dataclasses
 import datetime as dt
 import decimal
@@ -11,7 +12,6 @@ import subprocess
 import types
 import typing
 import uuid
-import warnings
 from typing import Any, Literal, NamedTuple
 
 import pydantic
@@ -220,10 +220,8 @@ def as_result(app, annotation, value):
     handler.__annotations__["return"] = annotation
     task = app.task(handler)
     ending, _ = attempt(task)
-    if not ending.succeeded:
-        assert not ending.retryable, ending.error
-        raise dtask.ValueRefused(ending.error)
-    return task.call().reader(values.from_json(ending.output))
+    assert ending.succeeded, ending.error
+    return dtask.Submitted(None, "id", True, task.call()).read(ending.output)
 
 
 def as_saved(app, annotation, value):
@@ -233,22 +231,40 @@ def as_saved(app, annotation, value):
 
 
 @pytest.mark.parametrize("send", [as_argument, as_result, as_saved])
-@pytest.mark.parametrize("exact", [False, True])
+@pytest.mark.parametrize("exact", [None, True])
 @SEEDED
-@given(case=CASES | CASES.map(unannotated), other=st.none() | CASES, data=st.data())
-def test_value_arrives_unchanged_or_is_reported(send, exact, case, other, data):
-    # A value of another type is tried only when exact, because an int for a float arrives as a float by default.
-    other = other if exact else None
-    value = data.draw((other or case).values)
-    with warnings.catch_warnings():
-        warnings.simplefilter("error", dtask.ValueWarning)
-        try:
-            arrived = send(dtask.App(exact_values=exact), case.annotation, value)
-        except (dtask.ValueRefused, dtask.ValueWarning) as error:
-            assert other is not None or not case.clear, error
-            assert not (exact and isinstance(error, dtask.ValueWarning))
-        else:
-            assert fingerprint(arrived) == fingerprint(value)
+@given(case=CASES | CASES.map(unannotated), data=st.data())
+def test_value_arrives_unchanged_or_is_reported(send, exact, case, data):
+    value = data.draw(case.values)
+    try:
+        arrived = send(dtask.App(exact_values=exact), case.annotation, value)
+    except (dtask.ValueRefused, dtask.ResultInexact) as error:
+        assert not case.clear, error
+    else:
+        assert fingerprint(arrived) == fingerprint(value)
+
+
+def leaves(value):
+    """The scalars in a value as text, without the classes that hold them."""
+    if dataclasses.is_dataclass(value) or isinstance(value, pydantic.BaseModel):
+        return leaves(vars(value))
+    if isinstance(value, (dict, list, tuple, collections.deque, set)):
+        return sorted(it for part in (value.values() if isinstance(value, dict) else value) for it in leaves(part))
+    if isinstance(value, enum.Enum):
+        return leaves(value.value)
+    text = value.isoformat() if isinstance(value, (dt.date, dt.time)) else str(value)
+    with contextlib.suppress(ArithmeticError):
+        return [str(decimal.Decimal(int(value) if isinstance(value, float) and value % 1 == 0 else text))]
+    return [text]
+
+
+@pytest.mark.parametrize("send", [as_argument, as_result, as_saved])
+@SEEDED
+@given(case=CASES, other=CASES, data=st.data())
+def test_value_of_another_type_keeps_all_of_its_parts_or_is_reported(send, case, other, data):
+    value = data.draw(other.values)
+    with contextlib.suppress(dtask.ValueRefused, dtask.ResultInexact):
+        assert leaves(send(dtask.App(), case.annotation, value)) == leaves(value)
 
 
 @pytest.fixture(scope="module")

@@ -21,7 +21,6 @@ import dtask
 from dtask import values
 from dtask.testing import run
 
-pytestmark = pytest.mark.filterwarnings("error::dtask.ValueWarning")
 T = TypeVar("T")
 PARIS = ZoneInfo("Europe/Paris")
 DAY = date(2027, 1, 2)
@@ -151,7 +150,7 @@ CYCLE = []
 CYCLE.append(CYCLE)
 
 
-def echo(annotation, exact=False):
+def echo(annotation, exact=None):
     """A task that records its argument."""
 
     def handler(it):
@@ -245,7 +244,17 @@ CONVERSIONS = [
     (dict, {"ids": {1: 2}}, {"ids": {"1": 2}}, "it.ids (key 1): int would arrive as str"),
     (Any, [(1, 2)], [[1, 2]], "it[0]: tuple would arrive as list"),
     (str | Path, Path("a"), "a", "Path would arrive as str"),
-    (Charge, {"cents": 1}, Charge(1), "it: dict would arrive as Charge"),
+    (dict[str, int], {7: 40}, {"7": 40}, "it (key 7): int would arrive as str"),
+    (Charge, Refund(1), Charge(1), "it: Refund would arrive as Charge"),
+    (set[int], [1, 1], {1}, "it: 2 items would arrive as 1"),
+    (Meeting, {"place": "a"}, Meeting(), "it.place: this field would not arrive"),
+    (dict, Order(DAY), {"day": "2027-01-02", "shipped": None, "note": None, "parts": []}, "it.day: date would"),
+    (list, (1, (2,)), [1, [2]], "it[1]: tuple would arrive as list"),
+    (list[int] | tuple[int, ...], (1,), [1], "it: tuple would arrive as list"),
+    (float, timedelta(hours=1), 3600.0, "it: timedelta would arrive as float"),
+    (datetime, DAY, datetime(2027, 1, 2), "it: date would arrive as datetime"),
+    (Path, "https://a", Path("https:/a"), "it: str would arrive as"),
+    (dict, b"a", {"base64": "YQ=="}, "it: bytes would arrive as dict"),
     (time, time(9, tzinfo=PARIS), time(9), "without its time zone Europe/Paris"),
     (Meeting, Meeting(more=DAY), Meeting(more="2027-01-02"), "it.more: date would arrive as str"),
     (Meeting, *[Meeting(at=datetime(2027, 1, 2, tzinfo=PARIS))] * 2, "it.at: it would arrive without its time zone"),
@@ -253,14 +262,41 @@ CONVERSIONS = [
 
 
 @pytest.mark.parametrize(("annotation", "value", "converted", "message"), CONVERSIONS)
-def test_conversion_warns_once_or_is_refused_when_exact(annotation, value, converted, message):
-    task = echo(annotation)
-    with pytest.warns(dtask.ValueWarning) as caught:
-        assert [arrived(task, value), arrived(task, value)] == [converted] * 2
-    assert len(caught) == 1 and message in str(caught[0].message) and caught[0].filename == __file__
-    with pytest.raises(dtask.ValueRefused) as error:
-        run(echo(annotation, exact=True), {"it": value})
-    assert message in str(error.value)
+def test_conversion_is_refused_unless_the_check_is_off(annotation, value, converted, message):
+    assert arrived(echo(annotation, exact=False), value) == converted
+    for exact in (None, True):
+        with pytest.raises(dtask.ValueRefused) as error:
+            echo(annotation, exact).call(value)
+        assert message in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "converted"),
+    [
+        (list[int], (1, 2), [1, 2]),
+        (typing.Sequence[date], (DAY,), [DAY]),
+        (list[str] | None, {"b", "a"}, ["a", "b"]),
+        (list[str], {"a": 1}.keys(), ["a"]),
+        (tuple[int, str], [1, "a"], (1, "a")),
+        (set[UUID], [str(UUID(int=2)), UUID(int=1)], {UUID(int=1), UUID(int=2)}),
+        (dict[str, list[int]], collections.defaultdict(list, a=(1,)), {"a": [1]}),
+        (Order, {"day": "2027-01-02", "parts": (Order(DAY),)}, Order(DAY, parts=[Order(DAY)])),
+        (Meeting, {"more": [1]}, Meeting(more=[1])),
+        (dict[str, int], Charge(1), {"cents": 1}),
+        (Price, ("1.50", DAY), Price(Decimal("1.50"))),
+        (Decimal, 0.1, Decimal("0.1")),
+        (datetime, "2027-01-02T00:00:00.000Z", datetime(2027, 1, 2, tzinfo=timezone.utc)),
+        (Colour, "red", Colour.RED),
+        (str, Colour.RED, "red"),
+        (str, UUID(int=1), str(UUID(int=1))),
+        (str, Path("a/b"), "a/b"),
+        (Email, "a@b", Email("a@b")),
+    ],
+)
+@pytest.mark.parametrize("exact", [None, True])
+def test_lossless_conversion_to_the_annotated_type_is_accepted(annotation, value, converted, exact):
+    got = arrived(echo(annotation, exact), value)
+    assert (got, type(got)) == (converted, type(converted))
 
 
 def test_private_attribute_may_refer_to_the_enclosing_model():
@@ -268,22 +304,18 @@ def test_private_attribute_may_refer_to_the_enclosing_model():
     assert [branch._parent is got for branch in got.branches] == [True, True]
 
 
-def test_wrong_value_is_still_refused_after_a_warning():
-    task = echo(...)
-    with pytest.warns(dtask.ValueWarning):
-        task.call(DAY)
+def test_value_without_a_form_is_refused_even_if_the_check_is_off():
     with pytest.raises(dtask.ValueRefused, match="another key"):
-        task.call([DAY, {1: "a", "1": "b"}])
+        echo(..., exact=False).call([DAY, {1: "a", "1": "b"}])
 
 
 @pytest.mark.parametrize("moment", [(2027, 3, 27, 9), (2027, 3, 28, 2, 30), (2027, 10, 31, 2, 30)])
 @pytest.mark.parametrize("fold", [0, 1])
-def test_time_zone_arrives_when_exact(moment, fold):
+def test_time_zone_arrives(moment, fold):
     sent = datetime(*moment, tzinfo=PARIS, fold=fold)
-    got = arrived(echo(datetime | None, exact=True), sent)
+    got = arrived(echo(datetime | None), sent)
     assert (got.isoformat(), got.tzinfo) == (sent.isoformat(), PARIS)
-    with pytest.warns(dtask.ValueWarning, match="without its time zone Europe/Paris"):
-        assert echo(datetime).call(sent).payload.decode() == f'{{"it":"{sent.isoformat()}"}}'
+    assert echo(datetime, exact=False).call(sent).payload.decode() == f'{{"it":"{sent.isoformat()}"}}'
 
 
 def test_forms_of_other_languages_choose_the_same_member_as_in_0_2_0():
@@ -292,7 +324,7 @@ def test_forms_of_other_languages_choose_the_same_member_as_in_0_2_0():
 
 
 def test_int_for_a_float_is_a_float_unless_exact():
-    assert [repr(arrived(echo(float, exact), 3)) for exact in (False, True)] == ["3.0", "3"]
+    assert [repr(arrived(echo(float, exact), 3)) for exact in (None, False, True)] == ["3.0", "3.0", "3"]
 
 
 def test_equal_sets_have_equal_payloads():
@@ -300,7 +332,7 @@ def test_equal_sets_have_equal_payloads():
 
 
 def test_variadic_arguments_are_checked_by_name():
-    @dtask.App(exact_values=True).task
+    @dtask.App().task
     def total(*prices: Decimal, **more):
         return str(sum(prices))
 
@@ -309,29 +341,33 @@ def test_variadic_arguments_are_checked_by_name():
         total.call(due=DAY)
 
 
-@pytest.mark.parametrize(("annotation", "result"), [(Any, object()), (Any, float("inf")), (Charge | Refund, Refund(1))])
-@pytest.mark.parametrize("exact", [False, True])
-def test_wrong_result_fails_once_and_middleware_sees_it(annotation, result, exact):
-    app, seen = dtask.App(exact_values=exact), []
+@pytest.mark.parametrize(
+    ("annotation", "result", "nearest"),
+    [(Any, object(), b""), (Any, float("inf"), b""), (Charge | Refund, Refund(1), b'{"cents":1}'), (None, 5, b"5")],
+)
+def test_inexact_result_succeeds_and_middleware_sees_one_success(annotation, result, nearest):
+    app, seen = dtask.App(), []
 
     @app.task
     def send() -> annotation:
-        seen.append("handler")
         return result
 
     @app.execution_middleware
     def watch(context, call_next):
-        try:
-            value = call_next()
-        except dtask.ResultRefused as error:
-            seen.append(error.value)
-            raise
-        seen.append("success")
-        return value
+        seen.append(call_next())
+        return seen[-1]
 
     ending = send.signature.call(context())
-    assert not ending.succeeded and not ending.retryable and "send: result: " in ending.error
-    assert seen == (["handler", result] if exact else ["handler", "success", result])
+    line, _, rest = ending.output.partition(b"\n")
+    assert (ending.succeeded, seen, rest) == (True, [result], nearest)
+    assert line.startswith(b"dtask-inexact:") and b"send: result: " in line
+
+
+def test_result_that_middleware_has_replaced_is_checked():
+    app = dtask.App()
+    app.execution_middleware(lambda context, call_next: Decimal(call_next()))
+    with pytest.raises(dtask.ResultInexact, match="Decimal would arrive as str"):
+        run(app.task(lambda: 1))
 
 
 def test_middleware_can_convert_a_result_that_has_no_json_form():
@@ -347,25 +383,16 @@ def context():
     )  # fmt: skip
 
 
-def test_result_that_contradicts_its_annotation_succeeds_unless_exact():
-    def count() -> None:
-        return 5
-
-    with pytest.warns(dtask.ValueWarning, match="count: result: it does not fit its annotation"):
-        assert dtask.App().task(count).signature.call(context()).output == b"5"
-    with pytest.raises(dtask.ResultRefused):
-        run(dtask.App(exact_values=True).task(count))
-
-
-def test_result_of_a_subclass_arrives_as_its_base_with_a_warning():
+def test_result_of_a_subclass_is_inexact_unless_the_check_is_off():
     class Secret(Meeting):
         password: str
 
     def find() -> Meeting:
         return Secret(password="a")
 
-    with pytest.warns(dtask.ValueWarning, match="result: Secret would arrive as Meeting"):
-        assert run(dtask.App().task(find)).value == Meeting()
+    with pytest.raises(dtask.ResultInexact, match="result: Secret would arrive as Meeting"):
+        run(dtask.App().task(find))
+    assert run(dtask.App(exact_values=False).task(find)).value == Meeting()
 
 
 def test_saved_data_follows_the_rule():
@@ -375,15 +402,26 @@ def test_saved_data_follows_the_rule():
         context.save(Price(Decimal(1)), Price if annotated else Any)
         raise RuntimeError
 
-    assert run(dtask.App(exact_values=True).task(resume), {"annotated": True}).value == Price(Decimal(1))
+    assert run(dtask.App().task(resume), {"annotated": True}).value == Price(Decimal(1))
     with pytest.raises(dtask.ValueRefused, match="resume: saved: Price would arrive as list"):
-        run(dtask.App(exact_values=True).task(resume), {"annotated": False})
+        run(dtask.App().task(resume), {"annotated": False})
 
 
 def test_call_without_a_function_names_the_field():
     assert dtask.call("a", day=DAY, by={DAY: 1}).payload == b'{"day":"2027-01-02","by":{"2027-01-02":1}}'
     with pytest.raises(dtask.ValueRefused, match=r"^rows\[0\]: JSON cannot carry"):
         dtask.call("a", rows=[float("nan")])
+    with pytest.raises(dtask.ValueRefused, match=r"^orders\[0\].shipped: it would arrive without its time zone"):
+        dtask.call("a", orders=[Order(DAY, datetime(2027, 1, 2, tzinfo=PARIS))])
+
+
+def test_call_by_name_of_a_declared_type_is_checked():
+    def bill(price, due: datetime): ...
+
+    task, due = dtask.App().task("bill-by-name")(bill), datetime(2027, 1, 2, tzinfo=PARIS)
+    assert dtask.call(task.type, price=1, due=due).payload == task.call(1, due).payload
+    with pytest.raises(dtask.ValueRefused, match="argument price: Decimal would arrive as str"):
+        dtask.call(task.type, price=Decimal(1), due=due)
 
 
 PRELUDE = """

@@ -1,6 +1,6 @@
 import dtask
 
-app = dtask.App(exact_values=True)  # Celery("tasks", broker=…, backend=…)
+app = dtask.App()  # Celery("tasks", broker=…, backend=…)
 
 
 @app.task(retries=5, retry_delay="100ms")  # bind=True, autoretry_for=(Exception,), retry_backoff=True

@@ -6,7 +6,7 @@ from fastapi import FastAPI
 
 import dtask
 
-tasks = dtask.App(exact_values=True)
+tasks = dtask.App()
 client = tasks.async_client()
 
 

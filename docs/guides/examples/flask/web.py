@@ -7,7 +7,7 @@ import dtask
 
 site = Flask(__name__)
 site.config["GREETING"] = "welcomed"
-tasks = dtask.App(exact_values=True)
+tasks = dtask.App()
 
 
 @tasks.execution_middleware

@@ -11,7 +11,7 @@ import dtask
 # logger `dtask.worker` reports each failed attempt as well, including timeouts and crashed child processes.
 sentry_sdk.init()
 
-app = dtask.App(exact_values=True)
+app = dtask.App()
 
 
 @app.execution_middleware

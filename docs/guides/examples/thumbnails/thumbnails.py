@@ -3,7 +3,7 @@ from pathlib import Path
 import dtask
 from PIL import Image, UnidentifiedImageError
 
-app = dtask.App(exact_values=True)
+app = dtask.App()
 
 
 @app.task(queue="images", timeout="1m")

@@ -7,5 +7,5 @@ import dtask.django
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings")
 
-app = dtask.App("archive", exact_values=True, on_finish="record")
+app = dtask.App("archive", on_finish="record")
 dtask.django.install(app)

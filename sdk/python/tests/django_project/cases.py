@@ -238,6 +238,7 @@ def test_other_databases_get_no_table_and_no_outbox(monkeypatch: pytest.MonkeyPa
         ({"sever": "a"}, "unknown option 'sever'"),
         ({"outbox": "absent"}, "alias of DATABASES"),
         ({"store": "absent"}, "alias of STORAGES"),
+        ({"store": True}, "must name a private storage"),
         ({"store": 3}, "lacks put"),
         ({"task_options": {"retry": 1}}, "unknown option 'retry'"),
         ({"task_options": {"timeout": "soon"}}, "invalid duration"),
@@ -253,9 +254,9 @@ def test_checks_find_settings_that_would_fail_later() -> None:
     def problems(**options: object) -> list[str]:
         return [it.id for it in Backend("default", {"OPTIONS": options}).check()]
 
-    assert (problems(outbox="postgres", store=True), problems(outbox=True)) == ([], ["dtask.W001"])
+    assert (problems(outbox="postgres", store="default"), problems(outbox=True)) == ([], ["dtask.W001"])
     with override_settings(MEDIA_ROOT="", INSTALLED_APPS=["store"]):
-        assert problems(outbox="postgres", store=True) == ["dtask.E001", "dtask.E002"]
+        assert problems(outbox="postgres", store="default") == ["dtask.E001", "dtask.E002"]
 
 
 def test_result_that_is_too_large_is_not_signalled_as_a_success() -> None:

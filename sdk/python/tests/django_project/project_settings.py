@@ -21,7 +21,7 @@ DATABASES = {
 }
 _BACKEND = "dtask.django.Backend"
 TASKS = {
-    "default": {"BACKEND": _BACKEND, "QUEUES": ["default", "mail"], "OPTIONS": {"store": True}},
+    "default": {"BACKEND": _BACKEND, "QUEUES": ["default", "mail"], "OPTIONS": {"store": "default"}},
     "sqlite": {"BACKEND": _BACKEND, "QUEUES": ["sqlite"], "OPTIONS": {"outbox": True, "store": "default"}},
     "postgres": {
         "BACKEND": _BACKEND,

@@ -6,17 +6,14 @@ DTASK_BIN=/path/to/its/dtask python -m recorded COMMIT
 import argparse
 import os
 import tarfile
-import warnings
 from pathlib import Path
 
-import dtask
 from dtask.testing import Scheduler
 from recorded import START, celery_app, django_app, flows, outbox_rows, values
 
 parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
 parser.add_argument("commit")
 archive = Path(__file__).with_name(f"{parser.parse_args().commit}.tar.xz")
-warnings.simplefilter("ignore", dtask.ValueWarning)
 
 
 def without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:

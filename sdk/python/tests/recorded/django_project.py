@@ -21,7 +21,7 @@ settings.configure(
     INSTALLED_APPS=["dtask.django", *([] if find_spec("django.tasks") else ["django_tasks"])],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": FOLDER / "django.db"}},
     MEDIA_ROOT=FOLDER / "media",
-    TASKS={"default": {"BACKEND": "dtask.django.Backend", "OPTIONS": {"outbox": True, "store": True}}},
+    TASKS={"default": {"BACKEND": "dtask.django.Backend", "OPTIONS": {"outbox": True, "store": "default"}}},
 )
 django.setup()
 call_command("migrate", verbosity=0)

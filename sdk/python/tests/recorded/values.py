@@ -173,9 +173,10 @@ def typed(function: Callable[..., Any], **annotations: Any) -> Callable[..., Any
 class Program:
     """The tasks of one mode. The default mode sets no option, so it shows what a change of the default does."""
 
-    def __init__(self, mode: str) -> None:
+    def __init__(self, mode: str, is_checked: bool = True) -> None:
         self.mode, self.cases = mode, CASES[mode]
         self.app = dtask.App(exact_values=True) if mode == "exact" else dtask.App()
+        self.app = self.app if is_checked else dtask.App(exact_values=False)
         self.arguments: dict[str, Any] = {}
         self.saved: dict[str, Any] = {}
         self.step_results: dict[str, Any] = {}
@@ -219,7 +220,8 @@ class Program:
 
 
 def record(scheduler: Scheduler, _folder: Path) -> None:
-    for program in map(Program, CASES):
+    # Only without the check can a release write all the values that the default mode must read.
+    for program in (Program("exact"), Program("default", is_checked=False)):
         with scheduler.working(program.app), program.app.client as client:
             for name, task in program.takers.items():
                 client.submit(task.call(program.cases[name].sent), id=task.type, at=LATER)

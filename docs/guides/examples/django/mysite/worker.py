@@ -7,5 +7,5 @@ import dtask.django
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings")
 
-app = dtask.App("mysite", exact_values=True)
+app = dtask.App("mysite")
 dtask.django.install(app)
