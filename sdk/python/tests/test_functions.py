@@ -80,7 +80,8 @@ def test_variadic_arguments_are_a_list_under_their_name() -> None:
     assert payload == {"first": 1, "rest": [2, 3], "gap": "-", "x": 4}
     assert run(joined, payload).value == "1-2.0-3.0-4"
     assert run(joined).value == "0"
-    assert run(joined, {"rest": ["a"]}).error.endswith("rest: [0]: expected float, found 'a'")
+    with pytest.raises(dtask.ValueRefused, match=r"rest\[0\]: .* expected float, found 'a'"):
+        run(joined, {"rest": ["a"]})
     with pytest.raises(TypeError, match="'rest' has the name of a positional parameter"):
         joined.call(rest=1)
 

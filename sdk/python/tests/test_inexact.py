@@ -74,7 +74,7 @@ def test_workflow_succeeds_unless_a_step_reads_the_result(client):
     first = dtask.step("first", price.call())
     with pytest.raises(dtask.ResultInexact, match=PROBLEM):
         dtask.steps(first).submit().result(60)
-    with pytest.raises(dtask.TaskFailed, match=f"task first {PROBLEM}"):
+    with pytest.raises(dtask.TaskFailed, match="step second: .* task first succeeded, but its result is inexact"):
         dtask.steps(first, dtask.step("second", follow.call(), after="first")).submit().result(60)
 
 
@@ -125,13 +125,13 @@ def release(exact: bool | None) -> dtask.App:
 
 
 def test_replay_accepts_recorded_calls_but_refuses_a_new_one():
-    old, new = release(False), release(None)
+    old = release(False)
     with Scheduler() as scheduler:
         with scheduler.working(old):
             jobs = [old.tasks["order"].submit(it) for it in (False, True)]
             for job in jobs:
                 until(lambda job=job: any(it.name == "upgraded" for it in old.client.journal(job.id)))
-        with scheduler.working(new):
+        with scheduler.working(new := release(None)):
             for job in jobs:
                 job.send("upgraded")
             assert jobs[0].result(60) == "str UUID"

@@ -33,7 +33,7 @@ def app(production: Scheduler, monkeypatch: pytest.MonkeyPatch) -> Iterator[dtas
         return [job.id for job in jobs]
 
     yield made
-    assert made.client.count() == 0
+    assert made.client.count(type="mail") == 0
 
 
 def test_submits_under_run_are_captured(app):

@@ -118,7 +118,9 @@ def test_handler_and_caller_receive_models() -> None:
     order = Order()
     assert run(first, {"orders": [Order()], "more": [order]}).value == order
     assert run(first, {"orders": [{"total": "2.50"}]}).value.cents == 250
-    refused = run(first, {"orders": [{"total": "-1"}]}, retries=0)
+    with pytest.raises(dtask.ValueRefused, match="0.total: Value error, must be positive"):
+        first.call([{"total": "-1"}])
+    refused = run(dtask.App(exact_values=False).task(first._function), {"orders": [{"total": "-1"}]}, retries=0)
     assert refused.error.endswith("orders: expected a valid list[Order] (0.total: Value error, must be positive)")
     assert refused.retryable
 
@@ -130,7 +132,8 @@ def test_annotated_constraints_apply_to_models() -> None:
     def count(items: Annotated[list[Small], Field(min_length=2)]) -> int:
         return len(items)
 
-    assert "at least 2 items" in run(count, {"items": [Small()]}).error
+    with pytest.raises(dtask.ValueRefused, match="at least 2 items"):
+        count.call([Small()])
 
 
 def test_secret_is_refused_unless_the_model_reveals_it() -> None:
@@ -206,7 +209,9 @@ def test_model_that_would_arrive_as_another_class_is_refused() -> None:
     @app.task
     def walk(dog: Dog) -> None: ...
 
-    assert feed.call([Cat(name="a")], Dog(name="b")).payload == b'{"pets":[{"name":"a"}],"other":{"name":"b"}}'
+    assert feed.call([Cat(name="a")], {"name": "b"}).payload == b'{"pets":[{"name":"a"}],"other":{"name":"b"}}'
+    with pytest.raises(TypeError, match="other: Dog would arrive as dict"):
+        feed.call([], Dog(name="b"))
     with pytest.raises(TypeError, match=r"pets\[0\]: Dog would arrive as Cat"):
         feed.call([Dog(name="a")])
     with pytest.raises(TypeError, match="dog: Puppy would arrive as Dog"):

@@ -10,8 +10,6 @@ import pytest
 
 import dtask
 from dtask.testing import Scheduler, capture
-from dtask.v1 import task_pb2
-from dtask.words import Words
 
 START = datetime(2020, 3, 2, tzinfo=timezone.utc)
 NIGHT, NOON = "0 2 * * *", "0 14 * * *"

@@ -270,7 +270,9 @@ class Operations:
                 await reported
             if pages and not request.page_token:
                 if any(page.partial for page in pages):
-                    raise incomplete(f"{sum(it.done for it in pages)} tasks were changed, but others may have been missed")
+                    raise incomplete(
+                        f"{sum(it.done for it in pages)} tasks were changed, but others may have been missed"
+                    )
                 return _bulk_result(pages)
             pages.append(await self._act_on_page(request))
             if pages[-1].warned:
