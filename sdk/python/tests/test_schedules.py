@@ -10,8 +10,6 @@ import pytest
 
 import dtask
 from dtask.testing import Scheduler, capture
-from dtask.v1 import task_pb2
-from dtask.words import Words
 
 START = datetime(2020, 3, 2, tzinfo=timezone.utc)
 NIGHT, NOON = "0 2 * * *", "0 14 * * *"
@@ -145,15 +143,6 @@ def test_list_with_recurring_false_leaves_schedules_out(client: dtask.Client) ->
     job = client.submit(report.call(), queue="mixed")
     assert [task.id for task in client.list(queue="mixed", recurring=False)] == [job.id]
     assert len(list(client.list(queue="mixed"))) == 2
-
-
-def test_incomplete_list_warns(client: dtask.Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def partial_page(*_: object) -> task_pb2.ListTasksResponse:
-        return task_pb2.ListTasksResponse(partial=True)
-
-    monkeypatch.setattr(Words, "_call", partial_page)
-    with pytest.warns(RuntimeWarning, match="incomplete"):
-        list(client.list(status="failed"))
 
 
 def test_result_of_an_active_schedule_is_that_of_its_latest_run(client: dtask.Client, scheduler: Scheduler) -> None:

@@ -6,22 +6,22 @@ import builtins
 import codecs
 import copy
 import uuid
-import warnings
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from dtask import by_name, clock, graph, interception, schedules, submitting, values, waits
+from dtask import by_name, clock, graph, interception, namespaces, schedules, submitting, values, waits
 from dtask.blobs.references import needs_store
 from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import current
-from dtask.errors import DTaskError, FieldError, refusal, task_failure
+from dtask.errors import Conflict, DTaskError, FieldError, incomplete, refusal, task_failure
 from dtask.middleware import Middleware
 from dtask.model import ENDED, JournalChange, Progress, Run, Status, Step, Task, status_numbers
-from dtask.notices import log, warn_once
+from dtask.notices import log
 from dtask.operations import Operations
 from dtask.option_values import choice, flag, named, nonempty
 from dtask.pushed import Push
@@ -29,15 +29,14 @@ from dtask.resubmits import resubmit
 from dtask.roles import role_of
 from dtask.search import Search
 from dtask.search import add as add_search
-from dtask.spec import Call, Options, R, ScheduleOptions, warn_about_namespace
+from dtask.spec import Call, Options, R, ScheduleOptions
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
+from dtask.values.results import exact
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
-
-    from dtask.app import App
 
 T = TypeVar("T")
 Page = TypeVar("Page", w.ListTasksResponse, w.ListRunsResponse, w.ListJournalResponse)
@@ -61,10 +60,11 @@ class Submitted(Generic[R]):
         self.id = id
         self.created = created
         """False when this id had been accepted before, or when it is the id of the task that holds `unique`."""
-        if interception.cluster is not None:
-            # The task exists only in the test's stand-in, also after its block has ended.
-            words = copy.copy(words)
-            words._local = interception.cluster
+        if interception.cluster or interception.runs or interception.working:
+            # The task exists only in the test's stand-in or scheduler, also after its block has ended.
+            if (route := (words._stand_in(), interception.nodes_of(words))) != (words._local, words._nodes):
+                words = copy.copy(words)
+                words._local, words._nodes = route
         self._words, self._call = words, call
         self._push: Push | None = None
 
@@ -98,7 +98,7 @@ class Submitted(Generic[R]):
 
     def read(self, output: bytes) -> R:
         call = self._call
-        value = values.from_json(output) if call.app else values.from_result(output, call.type)
+        value = values.from_json(exact(output, self.id)) if call.app else values.from_result(output, self.id, call.type)
         return call.reader(value)  # type: ignore[no-any-return]
 
     def __repr__(self) -> str:
@@ -109,8 +109,6 @@ class Words(Operations):
     """All calls, as coroutines."""
 
     _middleware: Sequence[Middleware[Sequence[submitting.Submission]]] = ()
-    _app: App | None = None
-    """The app that made this client."""
 
     def block(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine to its end, where that can be done without an event loop."""
@@ -131,7 +129,7 @@ class Words(Operations):
         When this returns it is on the disks of a majority. The same `id` with the same task is accepted once.
         """
         if task._is_by_name:
-            task = by_name.resolve(task, self._app, options, is_submit=True)
+            task = by_name.resolve(task, self, options)
         return await submitting.one(self, task, {"id": id, "at": at, "delay": delay, **options})
 
     async def _send(self, task: Call[R], request: w.SubmitTaskRequest) -> Submitted[R]:
@@ -142,20 +140,19 @@ class Words(Operations):
             answer = await self._call("SubmitTask", request, w.SubmitTaskResponse, 0.0, streamed)
         except DTaskError as error:
             answer = await resubmit(self, task, request, error, clock.monotonic() + self._nodes._patience)
-        return self._handle(task, request.task, answer, pushes)
+        return self._handle(task, answer, pushes)
 
-    def _handle(
-        self, task: Call[R], spec: t.TaskSpec, accepted: w.SubmitTaskResponse, pushes: dict[int, Push]
-    ) -> Submitted[R]:
+    def _handle(self, task: Call[R], accepted: w.SubmitTaskResponse, pushes: dict[int, Push]) -> Submitted[R]:
         submitted = Submitted(self, accepted.id, accepted.created, task)
         submitted._push = pushes.pop(accepted.incarnation, None)
-        if "/" in submitted.id:
-            warn_about_namespace(spec, submitted.id)
         # The id of a step, child or hook starts with that of its task. A context's id includes the namespace.
         if not submitted.created and (context := current.get()):
             if f"/{role_of(context.task_id).root}".endswith(f"/{submitted.id}"):
-                problem = f"task {submitted.id} has submitted its own unique key or id, which creates no successor"
-                warn_once("successor", task.type, f"{problem}; raise dtask.Again, or use another key and id")
+                raise Conflict(
+                    "ID_CONFLICT",
+                    f"task {submitted.id} has submitted its own unique key or id, so no task was created; "
+                    "raise dtask.Again to continue later, or give the new task another key and id",
+                )
         return submitted
 
     async def submit_many(self, tasks: Iterable[Call[R]]) -> builtins.list[Submitted[R]]:
@@ -164,7 +161,7 @@ class Words(Operations):
         The tasks before the refused one are accepted, and later ones may be. Give them ids to repeat the call safely.
         """
         submitted: builtins.list[Submitted[R]] = []
-        for batch in _batches(tasks, self._app):
+        for batch in _batches(tasks, self):
             submitted += await submitting.many(self, batch)
         return submitted
 
@@ -193,7 +190,7 @@ class Words(Operations):
                     raise
             # The cluster reports a resend as a repeat, but only this call can have used such an id.
             result.accepted.created |= result.accepted.id == f"{request.request_id}:{len(submitted)}"
-            submitted.append(self._handle(task, spec, result.accepted, pushes))
+            submitted.append(self._handle(task, result.accepted, pushes))
         return submitted
 
     async def schedule(
@@ -214,12 +211,11 @@ class Words(Operations):
         if (cron is None) == (every is None):
             raise ValueError("a schedule requires exactly one of cron= and every=; use submit() for a one-off task")
         if extra := {name for name, value in (task.when or {}).items() if (name, value) != ("id", id)}:
-            warn_once("schedule", task.type, f"schedule {id!r} ignores its call's options {sorted(extra)}; remove them")
-        spec = by_name.resolve(task, self._app, options).spec(id, cron=cron, every=every, **options)
+            raise TypeError(f"schedule {id!r} has a call with the option {min(extra)!r}; remove that option")
+        spec = by_name.resolve(task, self, options).spec(id, cron=cron, every=every, **options)
+        await namespaces.check(spec, self)
         await self._offload(spec)
-        declared = Task.of(await schedules.declare(self._call, spec), self._store)
-        warn_about_namespace(spec, declared.id)
-        return declared
+        return Task.of(await schedules.declare(self._call, spec), self._store)
 
     async def result(self, task: Submitted[R] | str, timeout: Duration | None = None) -> R:
         """Waits until a task has finished and returns its result. Given an id, it returns plain JSON values."""
@@ -242,7 +238,8 @@ class Words(Operations):
             # The holder of a unique key may have other steps.
             stored = await self._get(task.id)
             task = Submitted(self, task.id, False, replace(task._call, steps=stored.steps))
-        return await self._result(task, timeout, values.from_result if task._call.steps else task.read)
+        read = partial(values.from_result, task_id=task.id) if task._call.steps else task.read
+        return await self._result(task, timeout, read)
 
     async def result_text(self, id: str, timeout: Duration | None = None) -> str:
         """Like `result`, but returns text, such as a command's output: a JSON string's content, or else as stored."""
@@ -250,7 +247,7 @@ class Words(Operations):
         if stored.steps and len(graph.final_steps(stored.steps)) != 1:
             raise TypeError(f"workflow {id} has no single final step; pass the task_id of a step from client.steps(id)")
         task: Submitted[str] = Submitted(self, id, False, Call(stored.type, steps=stored.steps))
-        return await self._result(task, timeout, values.text_of) or ""
+        return await self._result(task, timeout, partial(values.text_of, task_id=id)) or ""
 
     async def _result(self, task: Submitted[R], timeout: Duration | None, read: Callable[[bytes], R]) -> R:
         answer = await self._wait(w.WaitTaskRequest(id=task.id, include_execution=True), timeout)
@@ -270,11 +267,8 @@ class Words(Operations):
                 )
             if answer.HasField("execution"):
                 return read(await self._blobs.load(answer.execution.output))
-            request = w.ListExecutionsRequest(
-                task_id=task.id, run=run.number, order_by="id desc", page_size=1, view=t.VIEW_FULL
-            )
-            found = await self._call("ListExecutions", request, w.ListExecutionsResponse)
-            return read(await self._blobs.load(found.executions[0].output))
+            found = await self._latest_execution(task.id, run.message, t.VIEW_FULL)
+            return read(await self._blobs.load(found[0].output))
         raise task_failure(task.id, status, run.reason if run is not None else "", answer.error_class)
 
     async def wait(self, id: str, timeout: Duration | None = None, *, run: int | None = None) -> Task:
@@ -324,7 +318,7 @@ class Words(Operations):
         """Tasks that match, the newest first, without payloads. Pages are fetched as they are needed.
 
         `recurring=True` selects schedules that have not ended, and `recurring=False` selects one-off tasks.
-        If the history database is unavailable or behind, a `RuntimeWarning` follows the known tasks.
+        If the history database is unavailable or behind, Unreachable is raised after the known tasks.
         """
         recurring = None if recurring is None else named("recurring", flag, recurring)
         request = w.ListTasksRequest(
@@ -365,18 +359,17 @@ class Words(Operations):
         request: w.ListTasksRequest | w.ListRunsRequest | w.ListJournalRequest,
         kind: builtins.type[Page],
     ) -> AsyncIterator[Page]:
-        """Fetches every page of a list. Warns after the last one if rows may be missing."""
-        partial = False
+        """Fetches every page of a list. Raises after the last one if rows may be missing."""
+        is_partial = False
         while True:
             page = await self._call(method, request, kind)
-            partial |= page.partial
+            is_partial |= page.partial
             yield page
             if not page.next_page_token:
                 break
             request.page_token = page.next_page_token
-        if partial:
-            detail = "the list may be incomplete, because the history database is unavailable or behind"
-            warnings.warn(detail, RuntimeWarning, stacklevel=2)
+        if is_partial:
+            raise incomplete("the list may be incomplete")
 
     async def steps(self, id: str, *, run: int | None = None) -> dict[str, Step]:
         """The steps of the latest run, or of a certain one, by their names."""
@@ -386,7 +379,7 @@ class Words(Operations):
     async def output(self, execution: int) -> Any:
         """What one attempt returned, as plain JSON values."""
         found = await self._call("GetExecution", w.GetExecutionRequest(id=execution), t.Execution)
-        return values.from_result(await self._blobs.load(found.output))
+        return values.from_result(await self._blobs.load(found.output), found.task_id)
 
     async def logs(self, id: str, *, run: int | None = None, follow: bool = False) -> AsyncIterator[str]:
         """What the latest attempt has printed, in pieces; with `follow` also what it is going to."""
@@ -413,7 +406,7 @@ class Words(Operations):
 
     async def _run_payload(self, id: str, payload: Any) -> bytes:
         """The payload for one run of an existing task."""
-        body = b"" if payload is None else values.to_json(payload)
+        body = b"" if payload is None else values.to_unknown_reader(payload)
         if self._store is None or not needs_store(body) or (await self._get(id)).type in BUILT_IN_TYPES:
             return body
         return await self._blobs.save(body)
@@ -434,7 +427,7 @@ class Words(Operations):
         `if_waiting`, Conflict is raised instead of keeping it. Returns "repeated" if the event had been sent already:
         with the same `key` in the last hour, or by this call before a response was lost.
         """
-        body = b"" if value is None else await self._blobs.save(values.to_json(value, "event value"))
+        body = b"" if value is None else await self._blobs.save(values.to_unknown_reader(value, "event value"))
         request = w.SendEventRequest(id=id, name=name, value=body, run=run)
         request.if_waiting = named("if_waiting", flag, if_waiting)
         request.request_id = str(uuid.uuid4()) if key is None else named("key", nonempty, key)
@@ -480,14 +473,14 @@ class Words(Operations):
         return Task.of(await self._call(method, request, t.Task), self._store)
 
 
-def _batches(tasks: Iterable[Call[R]], app: App | None) -> Iterator[list[Call[R]]]:
+def _batches(tasks: Iterable[Call[R]], client: Words) -> Iterator[list[Call[R]]]:
     batch: list[Call[R]] = []
     size = 0
     for task in tasks:
         if batch and (len(batch) == BATCH_TASKS_MAX or size + len(task.payload) > BATCH_BYTES_MAX):
             yield batch
             batch, size = [], 0
-        batch.append(by_name.resolve(task, app, {}, is_submit=True) if task._is_by_name else task)
+        batch.append(by_name.resolve(task, client, {}) if task._is_by_name else task)
         size += len(task.payload)
     if batch:
         yield batch

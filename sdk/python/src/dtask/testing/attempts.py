@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -12,13 +11,14 @@ from typing import Any, Generic, TypeVar
 from dtask import blobs, interception, values
 from dtask.app import TaskFunction
 from dtask.context import Upstream
-from dtask.errors import ResultRefused, ValueRefused
+from dtask.errors import ValueRefused
 from dtask.model import Progress
-from dtask.spec import Call
 from dtask.task import Ending
+from dtask.testing.cluster import LocalCluster
 from dtask.testing.runner import InlineError
 from dtask.times import Duration, milliseconds, seconds
 from dtask.v1 import worker_pb2 as w
+from dtask.values.results import exact
 from dtask.worker import forks, lease, loop
 from dtask.worker.attempts import Attempt, Attempts
 from dtask.worker.handlers import Handlers
@@ -74,11 +74,11 @@ def run(
 ) -> Ended[R]:
     """Runs a task to its end. Retries follow at once, as many as the task has or as are given here.
 
-    `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned. If the app has
-    `exact_values`, an argument, result or saved value that would change raises instead of failing the attempt.
+    `saved` is what an earlier attempt saved, `upstreams` what the steps before it returned. An argument, result or
+    saved value that would change raises its error here.
 
-    For an upstream that did not succeed, pass a `dtask.Upstream`. If the task submits others, run it under `capture`
-    or `inline`. Otherwise those submits go to the app's cluster, with a RuntimeWarning unless that is a `Scheduler`.
+    For an upstream that did not succeed, pass a `dtask.Upstream`. No request reaches a real cluster: unless it goes
+    to a `Scheduler`, a submit is captured. To see or run such tasks, call this under `capture` or `inline`.
     """
     if task.app._loader.has_async:
         task.app.load()
@@ -106,19 +106,14 @@ async def run_async(
         await task.app._loader.load_async()
     task.signature.prepare()
     positional, named = task.signature.split(arguments or {})
-    try:
-        call = task.call(*positional, **named)
-    except ValueRefused as error:
-        if task.signature.exact or not error._is_unreadable:
-            raise
-        # Another client can send such a payload, so the test sees what a worker does with it.
-        call = Call(task.type, values.to_json(arguments), task._options)
+    call = task.call(*positional, **named)
     limit = timeout if timeout is not None else call.options.get("timeout", 0)
     most = 1 + (call.options.get("retries", RETRIES) if retries is None else retries)
     bench = _Bench(task)
     kept = values.to_json(saved)
     before = values.to_json({name: _upstream(value) for name, value in (upstreams or {}).items()})
-    with captured(), forks.separated():
+    stand_in = LocalCluster([task.app], runs=False, propagate=False)
+    with captured(), forks.separated(), interception.added(interception.runs, stand_in):
         for number in range(1, most + 1):
             assignment = w.AttemptAssignment(
                 token=number,
@@ -138,16 +133,14 @@ async def run_async(
                 tracestate=call.options.get("tracestate"),
             )
             report = await bench.attempt(assignment, None if cancel_after is None else seconds(cancel_after))
-            if isinstance(bench.error, InlineError):
-                raise bench.error
-            if task.signature.exact and isinstance(bench.error, (ValueRefused, ResultRefused)):
+            if isinstance(bench.error, (InlineError, ValueRefused)):
                 raise bench.error
             outcome = _OUTCOMES[report.outcome]
             kept = report.saved or kept
             if outcome in ("succeeded", "cancelled", "again") or report.not_retryable:
                 break
     output = blobs.load(task.app._store, report.output)
-    value = call.reader(values.from_json(output)) if outcome == "succeeded" else None
+    value = call.reader(values.from_json(exact(output, assignment.task_id))) if outcome == "succeeded" else None
     retryable = outcome in ("failed", "timed_out") and not report.not_retryable
     again = report.again_after_ms / 1000 if outcome == "again" else None
     delay = report.retry_after_ms / 1000 if report.retry_exactly else None
@@ -174,9 +167,7 @@ class _Bench:
 
     async def attempt(self, assignment: w.AttemptAssignment, cancel_after: float | None) -> w.AttemptReport:
         attempts, begun = self._attempts, lease.now()
-        variables = contextvars.copy_context()
-        variables.run(interception.in_test_run.set, True)
-        variables.run(attempts.open, begun, time.time_ns() // 1000, assignment, begun, 1)
+        attempts.open(begun, time.time_ns() // 1000, assignment, begun, 1)
         while attempts.running:
             now = lease.now()
             if cancel_after is not None and now >= begun + cancel_after:
