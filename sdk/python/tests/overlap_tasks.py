@@ -35,7 +35,9 @@ def note(file: str, word: object) -> None:
 
 def script(file: str, seconds: float) -> str:
     """Only the first try is slow."""
-    return f"echo start >> {file}; [ -e {file}.tried ] || {{ touch {file}.tried; sleep {seconds}; }}; echo end >> {file}"
+    return (
+        f"echo start >> {file}; [ -e {file}.tried ] || {{ touch {file}.tried; sleep {seconds}; }}; echo end >> {file}"
+    )
 
 
 def write(file: str, seconds: float = SLOW) -> None:

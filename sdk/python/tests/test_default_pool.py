@@ -44,7 +44,9 @@ def test_children_start_on_demand_and_exit_when_idle(dtask_scheduler: Scheduler,
         assert worker.submit("function_waits", {"file": "."}).result(30) == pid
 
 
-def test_idle_child_stays_for_the_subprocess_of_a_successful_attempt(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
+def test_idle_child_stays_for_the_subprocess_of_a_successful_attempt(
+    dtask_scheduler: Scheduler, tmp_path: Path
+) -> None:
     with start(dtask_scheduler, tmp_path, *COMMAND, IDLE_MAX="0.5") as worker:
         busy = worker.submit("function_waits", {"file": "finish"})
         wait_until(lambda: trace(worker, busy))
@@ -54,10 +56,12 @@ def test_idle_child_stays_for_the_subprocess_of_a_successful_attempt(dtask_sched
         assert is_alive(int(trace(worker, job)[0]))
 
 
-def test_failure_spares_a_child_whose_only_subprocess_is_from_on_load(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
+def test_failure_spares_a_child_whose_only_subprocess_is_from_on_load(
+    dtask_scheduler: Scheduler, tmp_path: Path
+) -> None:
     with start(dtask_scheduler, tmp_path, "-m", "dtask", "work", "stopping_tasks:app") as worker:
         helper = worker.submit("helper_pid").result(30)
-        with pytest.raises(dtask.TaskFailed, match="unexpected argument"):
+        with pytest.raises(dtask.TaskFailed, match="invalid payload"):
             worker.submit("helper_pid", {"wrong": 1}).result(30)
         assert worker.submit("helper_pid").result(30) == helper and is_alive(helper)
 
