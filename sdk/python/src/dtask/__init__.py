@@ -42,6 +42,7 @@ from dtask.queues import AsyncQueue, Queue, QueueCounts
 from dtask.spec import Call, call
 from dtask.submitting import Submission
 from dtask.worker import Worker
+from dtask.worker.spawned import shared
 from dtask.words import Submitted
 
 _register_stored_names()
@@ -54,5 +55,5 @@ __all__ = [
     "ResultInexact", "ResultRefused", "UsageWarning", "ValueRefused",
     "AsyncQueue", "BulkResult", "Event", "Outcome", "Progress", "Queue", "QueueCounts", "Retry", "WorkerInfo",
     "Child", "Done", "Flow", "JournalChange", "Suspended", "TimedOut", "idempotency_key",
-    "StoreError",
+    "StoreError", "shared",
 ]  # fmt: skip
