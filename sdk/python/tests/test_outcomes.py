@@ -59,8 +59,9 @@ def clean(context: dtask.Context) -> Any:
 
 @app.task(unique="scan", on_finish=False)
 def scan(context: dtask.Context) -> Any:
-    again = scan.submit()
-    return [again.id == context.task_id, again.created]
+    with pytest.raises(dtask.Conflict, match=f"task {context.task_id} has submitted its own unique key"):
+        scan.submit()
+    return "held"
 
 
 @app.task(retries=0)
@@ -187,7 +188,7 @@ def test_hook_does_not_get_the_newer_arguments_of_an_edited_schedule() -> None:
 
 def test_hook_outside_its_namespace_fetches_the_arguments_of_its_own_task() -> None:
     double.options(id="twin", on_finish=False).submit(Decimal(1), "x" * 20_000)
-    double.options(id="shop/twin").submit(Decimal(2), "y" * 20_000)
+    double.options(id="shop/twin", queue="shop/default").submit(Decimal(2), "y" * 20_000)
     while (outcome := outcomes.get(timeout=30)).task_id != "twin":
         pass
     assert (outcome.namespace, outcome.result) == ("shop", (Decimal(4), "y" * 20_000))
@@ -220,7 +221,7 @@ def test_hook_follows_a_skip(either: None) -> None:
 def test_unique_key_is_held_while_the_task_runs_and_free_afterwards(either: None) -> None:
     for _ in range(2):
         job = scan.submit()
-        assert (job.created, job.result(30)) == (True, [True, False])
+        assert (job.created, job.result(30)) == (True, "held")
 
 
 def test_unique_for_keeps_the_key_and_every_caller_gets_the_result(either: None) -> None:
