@@ -181,8 +181,18 @@ async def wait_for(file: str) -> int:
     return os.getpid()
 
 
+app.task("function_hangs_once", delivery="at_most_once")(lambda: hang_once(name()))
 app.task("waits")(wait_for)
 app.task("waits_once", delivery="at_most_once")(wait_for)
+
+
+def crash() -> None:
+    note(name(), "start")
+    os._exit(3)
+
+
+app.task("crashes")(crash)
+app.task("crashes_once", delivery="at_most_once")(crash)
 
 
 @app.task

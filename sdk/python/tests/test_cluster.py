@@ -173,7 +173,7 @@ def test_handler_outlives_a_restart_of_the_scheduler(tmp_path: Path) -> None:
 
 def test_dead_workers_runs_start_elsewhere_in_a_moment(tmp_path: Path) -> None:
     with Scheduler() as scheduler, dtask.Client(scheduler.address) as client:
-        first, second = start_worker(scheduler.address), start_worker(scheduler.address)
+        first, second = (start_worker(scheduler.address, "--threads") for _ in range(2))
         job = client.submit(once_dead.call(str(tmp_path / "marks")))
         assert job.result(20) in (first.pid, second.pid), "its lease is 90 s: somebody has spoken for it"
         assert (tmp_path / "marks").read_text() == "ss"

@@ -26,6 +26,22 @@ def test_hanging_function_times_out_and_affects_no_other_task(dtask_scheduler: S
         assert payout.result(30) != worker.process.pid
 
 
+def test_at_most_once_function_is_not_repeated_after_a_crash_or_timeout(
+    dtask_scheduler: Scheduler, tmp_path: Path
+) -> None:
+    with start(dtask_scheduler, tmp_path, *COMMAND) as worker:
+        retried = {"retries": 2, "retry_delay": "10ms"}
+        jobs = [
+            worker.submit("crashes_once", **retried),
+            worker.submit("crashes", delivery="at_most_once", **retried),
+            worker.submit("function_hangs_once", timeout="1s", **retried),
+        ]
+        for job in jobs:
+            with pytest.raises(dtask.TaskFailed, match="outcome_unknown"):
+                job.result(60)
+            assert trace(worker, job) == ["start"]
+
+
 def test_children_start_on_demand_and_exit_when_idle(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
     with start(dtask_scheduler, tmp_path, *COMMAND, IDLE_MAX="1") as worker:
         for _ in range(3):

@@ -183,11 +183,11 @@ class Host:
             )
             self._has_stuck_work = self.draining = True
             self._wake()
-        if self._has_stuck_work and not any(self._must_finish(it) for it in running if it not in stuck):
+        if self._has_stuck_work and not any(self.is_at_most_once(it) for it in running if it not in stuck):
             self._interrupt_at, self.exit_if_stuck = now, True
 
-    def _must_finish(self, attempt: Attempt) -> bool:
-        """Whether the attempt could not be requeued."""
+    def is_at_most_once(self, attempt: Attempt) -> bool:
+        """Whether the task was submitted that way, or its function is declared so."""
         signature = self._tasks.get(attempt.assignment.kind)
         return attempt.assignment.at_most_once or (signature is not None and signature.is_at_most_once)
 

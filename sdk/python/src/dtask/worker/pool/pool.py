@@ -46,6 +46,7 @@ class Owner(Protocol):
     def begin(self, attempt: Attempt) -> bool:
         """Starts the clock of an attempt that has waited. Returns False if it may no longer run."""
 
+    def is_at_most_once(self, attempt: Attempt) -> bool: ...
     def finish(self, attempt: Attempt, ending: Ending) -> None: ...
     def drain(self, within: float) -> None: ...
 
@@ -294,7 +295,7 @@ class Pool:
         self._processes.remove(process)
         if attempt := process.attempt:
             attempt.handle = None
-            self._owner.finish(attempt, process.ending or _crash(process, attempt))
+            self._owner.finish(attempt, process.ending or _crash(process, attempt, self._owner.is_at_most_once(attempt)))
         elif not process.retired and not process.ready:
             self._start_failed(process.start_error or f"it {process.describe_exit()} while importing the app")
         elif not process.retired:
@@ -303,11 +304,11 @@ class Pool:
         self._guard.forget_group(process.pid)
 
 
-def _crash(process: Process, attempt: Attempt) -> Ending:
+def _crash(process: Process, attempt: Attempt, is_at_most_once: bool) -> Ending:
     if process.retired:
         return Ending(False, error="the handler's process was killed")
     # The last output, such as the stack after a segmentation fault, also belongs in the worker's log.
     lines = attempt.output.tail().decode(errors="replace").splitlines() if attempt.output else []
-    return Ending(
-        False, error=f"the handler's process {process.describe_exit()}", traceback="\n".join(lines[-CRASH_LOG_LINES:])
-    )
+    # The handler may have had its effect, as if the whole worker had died.
+    error = f"{'outcome_unknown: ' * is_at_most_once}the handler's process {process.describe_exit()}"
+    return Ending(False, error=error, retryable=not is_at_most_once, traceback="\n".join(lines[-CRASH_LOG_LINES:]))
