@@ -62,4 +62,6 @@ def test_wrong_option_raises_before_the_commit() -> None:
     with transaction.atomic():
         with pytest.raises(ValueError, match="invalid duration 'soon'"):
             dtask.django.submit_on_commit(regular.call(), delay="soon")
+        with pytest.raises(dtask.Invalid, match="the slash in the id"):
+            dtask.django.submit_on_commit(regular.call(), id="invoice/42")
         assert not connections["default"].run_on_commit

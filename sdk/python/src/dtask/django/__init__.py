@@ -16,13 +16,14 @@ from django.apps import apps as registry
 from django.db import close_old_connections, connections, reset_queries, transaction
 from django.utils.module_loading import autodiscover_modules
 
-from dtask import graph, interception, outbox
+from dtask import by_name, graph, interception, namespaces, outbox
 from dtask.app import App
 from dtask.context import Context
 from dtask.django.storage import StorageStore
 from dtask.spec import Call, Options
 from dtask.submitting import build_spec, pop_id
 from dtask.times import Duration
+from dtask.transport import finish
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -101,8 +102,9 @@ def submit_on_commit(
     given = call.merged({"id": id, "at": at, "delay": delay, **options})
     task_id = pop_id(given) or str(uuid.uuid4())
     # Raise for a wrong option now, while the transaction can still roll back.
-    build_spec(call, dict(given))
     app = graph.app_of(call)
+    resolved = by_name.resolve(call, app.client.words, given)
+    finish(namespaces.check(build_spec(resolved, resolved.merged({**given, "id": task_id})), app.client.words))
     # Submit middleware sees the caller's context variables, such as the current span.
     variables = contextvars.copy_context()
 
