@@ -35,7 +35,9 @@ def note(file: str, word: object) -> None:
 
 def script(file: str, seconds: float) -> str:
     """Only the first try is slow."""
-    return f"echo start >> {file}; [ -e {file}.tried ] || {{ touch {file}.tried; sleep {seconds}; }}; echo end >> {file}"
+    return (
+        f"echo start >> {file}; [ -e {file}.tried ] || {{ touch {file}.tried; sleep {seconds}; }}; echo end >> {file}"
+    )
 
 
 def write(file: str, seconds: float = SLOW) -> None:
@@ -179,8 +181,18 @@ async def wait_for(file: str) -> int:
     return os.getpid()
 
 
+app.task("function_hangs_once", delivery="at_most_once")(lambda: hang_once(name()))
 app.task("waits")(wait_for)
 app.task("waits_once", delivery="at_most_once")(wait_for)
+
+
+def crash() -> None:
+    note(name(), "start")
+    os._exit(3)
+
+
+app.task("crashes")(crash)
+app.task("crashes_once", delivery="at_most_once")(crash)
 
 
 @app.task

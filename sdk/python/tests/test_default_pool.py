@@ -26,6 +26,22 @@ def test_hanging_function_times_out_and_affects_no_other_task(dtask_scheduler: S
         assert payout.result(30) != worker.process.pid
 
 
+def test_at_most_once_function_is_not_repeated_after_a_crash_or_timeout(
+    dtask_scheduler: Scheduler, tmp_path: Path
+) -> None:
+    with start(dtask_scheduler, tmp_path, *COMMAND) as worker:
+        retried = {"retries": 2, "retry_delay": "10ms"}
+        jobs = [
+            worker.submit("crashes_once", **retried),
+            worker.submit("crashes", delivery="at_most_once", **retried),
+            worker.submit("function_hangs_once", timeout="1s", **retried),
+        ]
+        for job in jobs:
+            with pytest.raises(dtask.TaskFailed, match="outcome_unknown"):
+                job.result(60)
+            assert trace(worker, job) == ["start"]
+
+
 def test_children_start_on_demand_and_exit_when_idle(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
     with start(dtask_scheduler, tmp_path, *COMMAND, IDLE_MAX="1") as worker:
         for _ in range(3):
@@ -44,7 +60,9 @@ def test_children_start_on_demand_and_exit_when_idle(dtask_scheduler: Scheduler,
         assert worker.submit("function_waits", {"file": "."}).result(30) == pid
 
 
-def test_idle_child_stays_for_the_subprocess_of_a_successful_attempt(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
+def test_idle_child_stays_for_the_subprocess_of_a_successful_attempt(
+    dtask_scheduler: Scheduler, tmp_path: Path
+) -> None:
     with start(dtask_scheduler, tmp_path, *COMMAND, IDLE_MAX="0.5") as worker:
         busy = worker.submit("function_waits", {"file": "finish"})
         wait_until(lambda: trace(worker, busy))
@@ -54,10 +72,12 @@ def test_idle_child_stays_for_the_subprocess_of_a_successful_attempt(dtask_sched
         assert is_alive(int(trace(worker, job)[0]))
 
 
-def test_failure_spares_a_child_whose_only_subprocess_is_from_on_load(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
+def test_failure_spares_a_child_whose_only_subprocess_is_from_on_load(
+    dtask_scheduler: Scheduler, tmp_path: Path
+) -> None:
     with start(dtask_scheduler, tmp_path, "-m", "dtask", "work", "stopping_tasks:app") as worker:
         helper = worker.submit("helper_pid").result(30)
-        with pytest.raises(dtask.TaskFailed, match="unexpected argument"):
+        with pytest.raises(dtask.TaskFailed, match="invalid payload"):
             worker.submit("helper_pid", {"wrong": 1}).result(30)
         assert worker.submit("helper_pid").result(30) == helper and is_alive(helper)
 
