@@ -65,7 +65,7 @@ def test_other_schedules_are_never_changed(dtask_client: dtask.Client) -> None:
 @pytest.mark.parametrize(
     "options",
     [
-        {"every": "1h", "timezone": "Europe/Paris", "delivery": "at_most_once", "retry_delay": "1h", "slots": 1},
+        {"every": "1h", "timezone": "UTC", "delivery": "at_most_once", "retry_delay": "1h", "slots": 1},
         {"cron": "0  2 * * mon", "misfire": "fire_all", "except_dates": ["12-25", "01-01"], "retain": "forever"},
         {"every": "1d", "starts_at": datetime(2100, 1, 1, tzinfo=timezone.utc), "retries": 0, "priority": 0},
         {"every": "1d", "notify": {"late": "https://hooks.example/a"}, "late_after": "10m", "jitter": 0},
@@ -80,6 +80,8 @@ def test_dry_run_knows_the_defaults_of_the_cluster(options: dict[str, Any], id: 
         dtask.step("a", CALL, retries=3, delivery="at_least_once", no_retry_exit=[3, -9]),
         dtask.step("c", CALL, retry_delay="2h", delivery="at_most_once"),
     )
+    if "/" in id:
+        options = {**options, "queue": f"shop/{options.get('queue', 'default')}"}
     for call in (CALL, workflow):
         app = dtask.App("c")
         app.declare_schedule(id, call, **options)
@@ -91,7 +93,9 @@ def test_dry_run_knows_the_defaults_of_the_cluster(options: dict[str, Any], id: 
 def test_order_and_namespace_of_calendars_are_no_change(dtask_scheduler: Scheduler, id: str) -> None:
     def declare(*calendars: str, **options: Any) -> dtask.App:
         app = dtask.App(id.replace("/", "-"))
-        app.declare_schedule(id, CALL, cron="@daily", calendars=calendars, **options)
+        app.declare_schedule(
+            id, CALL, cron="@daily", calendars=calendars, queue=id.replace("cal-payroll", "pay"), **options
+        )
         return app
 
     for name in ("bank", "freeze"):

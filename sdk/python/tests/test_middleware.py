@@ -287,4 +287,4 @@ def test_none_clears_a_delay_and_a_step_refuses_one() -> None:
     assert later.options(priority=1).call().when == {"id": "a", "delay": "1h"}  # type: ignore[call-arg]
     assert later.options(delay=None).call().when == {"id": "a"}  # type: ignore[call-arg]
     with pytest.raises(TypeError, match="'delay' is not a step option"):
-        dtask.step("a", later.call())  # type: ignore[call-arg]
+        dtask.step("a", later.options(id=None).call())  # type: ignore[call-arg]

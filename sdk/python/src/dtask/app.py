@@ -310,6 +310,9 @@ class TaskFunction(Generic[P, Returned, R]):
         try:
             payload, refusal = signature.payload(arguments, named), None
         except ValueRefused as error:
+            # With `exact_values=True`, every release has checked the calls that a journal has.
+            if signature.exact:
+                raise
             refusal = deferred(error)
             payload = signature.unchecked.payload(arguments, named)
         options, durable = self._options, signature.is_durable
