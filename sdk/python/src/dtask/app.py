@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import copy
 import os
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Mapping
@@ -16,15 +17,15 @@ from dtask.client import AsyncClient, Client, SubmitMiddleware
 from dtask.context import Context
 from dtask.durable.flow import Flow
 from dtask.durable.signature import DurableSignature
+from dtask.errors import ValueRefused
 from dtask.loading import Loader
 from dtask.model import Task
 from dtask.retry_rules import Exceptions
-from dtask.spec import Call, Options, ScheduleOptions, override
-from dtask.spec import warn_about_namespace, warn_about_replaced
+from dtask.spec import Call, Options, ScheduleOptions, deferred, field_name, fields, layered, override
 from dtask.task import Signature
 from dtask.times import Duration
 from dtask.v1 import types_pb2 as t
-from dtask.words import Submitted
+from dtask.words import Submitted, Words
 
 if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
@@ -55,8 +56,9 @@ class App:
 
     An app that declares schedules needs a `name` that no other app in the cluster or namespace has.
 
-    With `exact_values`, an argument, result or saved value that would arrive as another type is an error instead of
-    a warning, and a datetime keeps its ZoneInfo.
+    An argument or saved value that would arrive changed is refused, and reading such a result raises.
+    `exact_values=False` sends plain JSON without that check. With `exact_values=True`, an int also stays an int if
+    it is annotated as a float.
 
     `on_finish` and `on_failure` are the hooks of each task that sets no other one and is not itself a hook. Pass the
     type of one of the app's tasks, or assign its function to the attribute later.
@@ -71,7 +73,7 @@ class App:
         *,
         server: str | Iterable[str] | None = None,
         access: str | os.PathLike[str] | None = None,
-        exact_values: bool = False,
+        exact_values: bool | None = None,
         on_finish: TaskFunction[..., Any, Any] | Call[Any] | str | None = None,
         on_failure: TaskFunction[..., Any, Any] | Call[Any] | str | None = None,
         store: Store | None = None,
@@ -88,7 +90,7 @@ class App:
         self._submit_middleware: list[SubmitMiddleware] = []
         self._execution_middleware: list[middleware.Middleware[Context]] = []
         self._loader = Loader(self._count_registered)
-        self._declared: dict[str, Callable[[], t.TaskSpec]] = {}
+        self._declared: dict[str, Callable[[Words], t.TaskSpec]] = {}
         self._services: list[Callable[[], AbstractAsyncContextManager[object]]] = []
         """Work that goes on beside the handlers, such as a relay. A worker's main process enters each of them."""
 
@@ -200,7 +202,7 @@ class App:
         given = override(call.options, {"cron": cron, "every": every, **options})
         # Hooks and types may be registered later, so the sync resolves them. Any other wrong option raises now.
         call.spec_with(id, {**given, **dict.fromkeys(hooks.OPTIONS, False)})
-        self._declared[id] = lambda: declared.mark(by_name.resolve(call, self, given).spec(id, **given), self.name)
+        self._declared[id] = lambda it: declared.mark(by_name.resolve(call, it, given).spec(id, **given), self.name)
 
     def sync_schedules(
         self,
@@ -219,11 +221,10 @@ class App:
         """
         self._require_name()
         self.load()
-        words = (client or self.client).words
+        words = copy.copy((client or self.client).words)
+        words._app = self
         mode = declared.Mode(dry_run=dry_run, prune=prune, adopt=adopt, allow_empty=allow_empty)
-        specs = {id: build() for id, build in self._declared.items()}
-        for id, spec in specs.items():
-            warn_about_namespace(spec, id)
+        specs = {id: build(words) for id, build in self._declared.items()}
         return words.block(declared.sync(words, self.name, specs, mode))
 
     def __deepcopy__(self, _memo: object) -> App:
@@ -257,11 +258,16 @@ class _Decorator:
             raise ValueError(f"task type {name!r} is already registered; choose another with @app.task(type=...)")
         app, options = self._app, self._options.copy()
         retry_on, no_retry_on = options.pop("retry_on", None), options.pop("no_retry_on", None)
+        # A process that only runs the function would never notice an unknown option.
+        for option in options:
+            field_name(option)
         signature = self._kind(
             function, app._execution_middleware, app._exact_values, app=app, retry_on=retry_on, no_retry_on=no_retry_on
         )
         if signature.is_durable and not signature.is_async:
             raise TypeError(f"the durable function {name} is a regular function; define it with `async def`")
+        delivery = fields({"delivery": options.get("delivery")}).get("delivery")
+        signature.is_at_most_once = delivery == t.DELIVERY_AT_MOST_ONCE
         task: TaskFunction[..., Any, Any] = TaskFunction(app, name, function, signature, options)
         self._app.tasks[name] = task
         by_name.register(task)
@@ -301,8 +307,16 @@ class TaskFunction(Generic[P, Returned, R]):
     def call(self, *arguments: P.args, **named: P.kwargs) -> Call[R]:
         """A call that is not made yet: for `client.submit`, `client.submit_many` and `client.schedule`."""
         signature, when = self.signature, self._when or None
-        payload, durable = signature.payload(arguments, named), signature.is_durable
-        return Call(self.type, payload, self._options, signature.result, (), when, self.app, durable=durable)
+        try:
+            payload, refusal = signature.payload(arguments, named), None
+        except ValueRefused as error:
+            # With `exact_values=True`, every release has checked the calls that a journal has.
+            if signature.exact:
+                raise
+            refusal = deferred(error)
+            payload = signature.unchecked.payload(arguments, named)
+        options, durable = self._options, signature.is_durable
+        return Call(self.type, payload, options, signature.result, (), when, self.app, durable=durable, _refusal=refusal)
 
     def options(
         self,
@@ -315,9 +329,7 @@ class TaskFunction(Generic[P, Returned, R]):
         """The same task with other options: `resize.options(id="a", delay="5m").submit(path="a.png")`."""
         given = {name: it for name, it in {"id": id, "at": at, "delay": delay}.items() if it is not _UNCHANGED}
         when = override({name: it for name, it in self._when.items() if name not in given}, given)
-        warn_about_replaced(self.type, self._options, options)
-        merged: Options = {**self._options, **options}
-        return TaskFunction(self.app, self.type, self._function, self.signature, merged, when)
+        return TaskFunction(self.app, self.type, self._function, self.signature, layered(self._options, options), when)
 
     def submit(self, *arguments: P.args, **named: P.kwargs) -> Submitted[R]:
         """Has a worker run it. `result()` of what this returns waits for the result."""

@@ -21,6 +21,9 @@ CONNECT_WAIT = 1.0
 CONNECT_WAIT_MAX = 8.0
 # A new leader answers once it has woken.
 WELCOME_WAIT = 3.0
+# A node that has sent nothing for PROBE_AFTER gets an early heartbeat, and is given up after QUIET_MAX, as by
+# `dtask work`. gRPC's keepalive cannot do that: it fails a PING that waits behind data, even while bytes arrive.
+PROBE_AFTER, QUIET_MAX = 0.5, 2.0
 # Since the sending of the oldest unanswered heartbeat: another leader can be found before handlers are stopped.
 SILENCE_MAX = 4.0
 HEARTBEAT_MAX = 3.0
@@ -56,6 +59,11 @@ class Timeouts:
         self.went_silent = ""
         """The node whose silence ended the last session."""
 
+    @property
+    def quiet(self) -> float:
+        """How long the node may send nothing at all, apart from the time for an upload."""
+        return QUIET_MAX if self.silence == SILENCE_MAX else self.silence
+
     def welcomed(self, server: str, lease_seconds: float) -> None:
         """A node that went silent and still leads was only slow, for example to send a large payload."""
         longer = min(2 * self.silence, lease_seconds / 3) if server == self.went_silent else 0
@@ -87,7 +95,7 @@ class Session:
         # A keepalive ping would time out behind a large result. Heartbeats detect a dead connection.
         self._channel = access.channel(server, grpc.aio, keepalive=False)
         self._call: Any = None
-        self._beat_at = 0.0
+        self._beat_at = self._heard_at = self._ticked_at = 0.0
         self._every = HEARTBEAT_MAX
         self._wake = asyncio.Event()
 
@@ -123,6 +131,7 @@ class Session:
         self._timeouts.welcomed(self.server, frame.welcome.lease_ttl_ms / 1000)
         self._every = min(max(frame.welcome.heartbeat_ms / 1000, 0.1), HEARTBEAT_MAX)
         self._beat_at = self.answered + self._every
+        self._heard_at = self._ticked_at = lease.now()
         return frame.welcome  # type: ignore[no-any-return]
 
     async def _connect(self) -> None:
@@ -154,6 +163,7 @@ class Session:
         """Hands over each frame until the stream ends, which is an exception."""
         try:
             while (frame := await self._call.read()) is not grpc.aio.EOF:
+                self._heard_at = lease.now()
                 hear(frame)
         except (grpc.RpcError, asyncio.InvalidStateError) as error:
             raise Parted(_why(error)) from None
@@ -203,8 +213,14 @@ class Session:
     def tick(self) -> None:
         """Notices time: a heartbeat that is due, a leader that has gone silent."""
         now = lease.now()
+        # While this event loop is blocked, it can neither ask nor listen.
+        if (pause := now - self._ticked_at) > PROBE_AFTER / 2:
+            self._heard_at = min(self._heard_at + pause, now)
+        self._ticked_at, quiet = now, now - self._heard_at
+        if quiet >= PROBE_AFTER and not self.unanswered:
+            self._beat_at = now
         deadline = self.unanswered[0].deadline if self.unanswered else self._write_by
-        if deadline is not None and now > deadline:
+        if (deadline is not None and now > deadline) or quiet > self._timeouts.quiet + self.uplink.frame_seconds:
             self._timeouts.went_silent = self.server
             raise Parted("the node stopped responding to heartbeats")
         if now >= self._beat_at:
