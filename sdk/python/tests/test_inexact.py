@@ -95,6 +95,19 @@ def test_parent_can_catch_the_error(client, how):
     assert PROBLEM in parent.submit(how).result(60)
 
 
+@app.durable
+async def saga(flow: dtask.Flow):
+    await flow.undo("refund", price.call())
+    return Decimal("9.99")
+
+
+def test_durable_function_succeeds_without_its_compensations(client):
+    job = saga.submit()
+    with pytest.raises(dtask.ResultInexact, match="saga: result: Decimal would arrive as str"):
+        job.result(60)
+    assert not [it for it in client.journal(job.id) if it.child_id]
+
+
 def release(exact: bool | None) -> dtask.App:
     shop = dtask.App(exact_values=exact)
 

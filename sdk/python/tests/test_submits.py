@@ -33,7 +33,7 @@ def audit(outcome: dtask.Outcome) -> str:
     return repr(outcome.arguments)
 
 
-@app.task(unique="chain", retries=0)
+@app.task(unique="chain")
 def chain() -> None:
     chain.submit()
 
@@ -95,7 +95,8 @@ def test_id_may_have_the_namespace_of_the_queue_or_of_the_client(client, monkeyp
 
 def test_task_that_submits_its_own_unique_key_fails(client):
     with pytest.raises(dtask.TaskFailed, match="has submitted its own unique key or id"):
-        chain.submit().result(60)
+        (job := chain.submit()).result(60)
+    assert client.get(job.id).last_run.attempts == 1
 
 
 def test_labels_merge_with_the_declared_ones():
@@ -109,6 +110,11 @@ def test_labels_merge_with_the_declared_ones():
     assert [(it.message.tags, it.message.prefer) for it in tasks] == [merged] * 4
     assert dtask.step("a", CALL, prefer={"disk": "ssd"}).prefer == {"zone": "a", "disk": "ssd"}
     assert debit.options(prefer=None).call(date.min).spec("").prefer == {}
+
+
+def test_step_keeps_the_labels_of_its_workflow():
+    spec = dtask.steps(dtask.step("a", CALL)).spec("", prefer={"zone": "b", "disk": "ssd"}, require={"region": "eu"})
+    assert (spec.steps[0].prefer, spec.steps[0].require) == ({"zone": "a", "disk": "ssd"}, {})
 
 
 def test_warning_is_logged_if_warnings_are_errors(caplog):

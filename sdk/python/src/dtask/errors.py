@@ -66,7 +66,7 @@ class ValueRefused(TypeError, ValueError):
 
 
 class ResultRefused(Fail):
-    """A durable function has returned `value`, which would not arrive unchanged. The attempt fails without a retry."""
+    """A handler has returned `value`, which cannot be stored. The attempt fails without a retry."""
 
     def __init__(self, message: str, value: object = None) -> None:
         super().__init__(message)
@@ -163,6 +163,10 @@ class ResultInexact(DTaskError):
     remedy = "Correct the handler's return annotation or its result. `output` has what the task has stored."
     output = b""
     """The nearest JSON of the result, or a command's bytes. Empty if the result has no JSON form."""
+
+
+class OwnSuccessor(Conflict):
+    """A handler has submitted its own id or unique key. A retry would only repeat its work."""
 
 
 class _ResendDenied(OutcomeUnknown, Denied):
@@ -264,6 +268,12 @@ _BY_REASON: dict[str, type[DTaskError]] = {
 def incomplete(what: str) -> DTaskError:
     """The error for a response that is marked `partial`."""
     return refusal("HISTORY_UNAVAILABLE", f"{what}, because the history database is unavailable or behind; try again later")
+
+
+def own_successor(id: str) -> OwnSuccessor:
+    """The error for a submit that would be dropped as a repeat of the running task."""
+    remedy = "raise dtask.Again to continue later, or give the new task another key and id"
+    return OwnSuccessor("ID_CONFLICT", f"task {id} has submitted its own unique key or id, so no task was created; {remedy}")
 
 
 def refusal(

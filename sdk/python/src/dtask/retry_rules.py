@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from dtask.errors import Again, Cancelled, Fail, ResultInexact, Retry, StoreError, TaskFailed, class_name
+from dtask.errors import Again, Cancelled, Fail, OwnSuccessor, ResultInexact, Retry, StoreError, TaskFailed, class_name
 from dtask.notices import warn_once
 
 Exceptions = type[BaseException] | Sequence[type[BaseException]]
@@ -50,7 +50,7 @@ class RetryRules:
         if matches(error, StoreError):
             return Decision(Action.BACK_OFF, error)
         is_recorded = isinstance(error, TaskFailed) and error._is_recorded
-        if is_recorded or _is_named(error, Fail, ResultInexact, *self._no_retry_on):
+        if is_recorded or _is_named(error, Fail, OwnSuccessor, ResultInexact, *self._no_retry_on):
             return Decision(Action.FAIL, error)
         if found := members(error):
             in_retried_group |= _is_named(error, *self._retry_on)

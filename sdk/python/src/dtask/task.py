@@ -16,7 +16,7 @@ from dtask import middleware, values
 from dtask.blobs.references import PREFIX, Store
 from dtask.context import Context
 from dtask.durable.flow import Flow
-from dtask.errors import Fail, ResultRefused, ValueRefused, class_name
+from dtask.errors import Fail, ValueRefused, class_name
 from dtask.option_values import arguments_by_name
 from dtask.outcome import Outcome
 from dtask.retry_rules import Action, Exceptions, RetryRules, causes, error_text, matches, members
@@ -294,9 +294,6 @@ class Signature:
         try:
             return self._result.encode(value)
         except Exception as error:
-            # A durable function's work is in its steps, so a retry of the corrected code repeats none of it.
-            if self.is_durable:
-                raise ResultRefused(str(error), value) from None
             return results.inexact(str(error), value)
 
     async def _wrapped(self, context: Context) -> bytes:
@@ -305,8 +302,6 @@ class Signature:
 
         async def handler() -> Any:
             returned.append(await self._invoke(context) if self.is_async else self._invoke(context))
-            if self.is_durable and self.exact is not False:
-                self._output(returned[-1])
             return returned[-1]
 
         value = await middleware.wrap(self.middleware, context, handler, blocking=not self.is_async)

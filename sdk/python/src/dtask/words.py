@@ -18,7 +18,7 @@ from dtask import by_name, clock, graph, interception, namespaces, schedules, su
 from dtask.blobs.references import needs_store
 from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import current
-from dtask.errors import Conflict, DTaskError, FieldError, incomplete, refusal, task_failure
+from dtask.errors import DTaskError, FieldError, incomplete, own_successor, refusal, task_failure
 from dtask.middleware import Middleware
 from dtask.model import ENDED, JournalChange, Progress, Run, Status, Step, Task, status_numbers
 from dtask.notices import log
@@ -145,14 +145,8 @@ class Words(Operations):
     def _handle(self, task: Call[R], accepted: w.SubmitTaskResponse, pushes: dict[int, Push]) -> Submitted[R]:
         submitted = Submitted(self, accepted.id, accepted.created, task)
         submitted._push = pushes.pop(accepted.incarnation, None)
-        # The id of a step, child or hook starts with that of its task. A context's id includes the namespace.
-        if not submitted.created and (context := current.get()):
-            if f"/{role_of(context.task_id).root}".endswith(f"/{submitted.id}"):
-                raise Conflict(
-                    "ID_CONFLICT",
-                    f"task {submitted.id} has submitted its own unique key or id, so no task was created; "
-                    "raise dtask.Again to continue later, or give the new task another key and id",
-                )
+        if not submitted.created and is_own_id(submitted.id):
+            raise own_successor(submitted.id)
         return submitted
 
     async def submit_many(self, tasks: Iterable[Call[R]]) -> builtins.list[Submitted[R]]:
@@ -404,9 +398,13 @@ class Words(Operations):
         body = await self._run_payload(id, payload)
         return await self._task("TriggerTask", w.TriggerTaskRequest(id=id, payload=body, request_id=str(uuid.uuid4())))
 
+    def _encode(self, value: Any, name: str = "") -> bytes:
+        is_checked = self._app is None or self._app._exact_values is not False
+        return values.to_unknown_reader(value, name) if is_checked else values.to_json(value, name)
+
     async def _run_payload(self, id: str, payload: Any) -> bytes:
         """The payload for one run of an existing task."""
-        body = b"" if payload is None else values.to_unknown_reader(payload)
+        body = b"" if payload is None else self._encode(payload)
         if self._store is None or not needs_store(body) or (await self._get(id)).type in BUILT_IN_TYPES:
             return body
         return await self._blobs.save(body)
@@ -427,7 +425,7 @@ class Words(Operations):
         `if_waiting`, Conflict is raised instead of keeping it. Returns "repeated" if the event had been sent already:
         with the same `key` in the last hour, or by this call before a response was lost.
         """
-        body = b"" if value is None else await self._blobs.save(values.to_unknown_reader(value, "event value"))
+        body = b"" if value is None else await self._blobs.save(self._encode(value, "event value"))
         request = w.SendEventRequest(id=id, name=name, value=body, run=run)
         request.if_waiting = named("if_waiting", flag, if_waiting)
         request.request_id = str(uuid.uuid4()) if key is None else named("key", nonempty, key)
@@ -471,6 +469,14 @@ class Words(Operations):
 
     async def _task(self, method: str, request: Message) -> Task:
         return Task.of(await self._call(method, request, t.Task), self._store)
+
+
+def is_own_id(id: str) -> bool:
+    """Whether this is the id of the task that runs this code, or of its workflow. A context's id has the namespace."""
+    if (context := current.get()) is None:
+        return False
+    role = role_of(context.task_id)
+    return role.role in ("submitted", "step") and f"/{role.root}".endswith(f"/{id}")
 
 
 def _batches(tasks: Iterable[Call[R]], client: Words) -> Iterator[list[Call[R]]]:

@@ -58,13 +58,19 @@ def revoke(broker: Broker, id: str, terminate: bool) -> None:
     if (first := find(client, name)) is None and not _record(client, name):
         first = find(client, name)
     is_running = False
-    for task in [*client.list(prefix=f"{name}:", status=("waiting", "ready", "running")), *([first] if first else [])]:
+    for task in [*_known(client, f"{name}:"), *([first] if first else [])]:
         if task.type != RECORD and task.status not in ENDED:
             is_running |= not _cancel(client, task.id, terminate)
     backend = broker.app.backend
     # A caller that waits for the result learns of the revoke even if no worker runs.
     if not (is_running or isinstance(backend, DisabledBackend)) and backend.get_state(id) in _NOT_STARTED:
         backend.mark_as_revoked(id, "revoked")
+
+
+def _known(client: Client, prefix: str) -> list[Task]:
+    """The tasks with this prefix. Even a partial list has all unfinished ones, which are all that a revoke needs."""
+    pages = _pages(client, w.ListTasksRequest(prefix=prefix))
+    return [Task.of(task) for page in pages for task in page.tasks]
 
 
 def _cancel(client: Client, id: str, terminate: bool) -> bool:

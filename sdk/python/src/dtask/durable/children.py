@@ -270,7 +270,8 @@ def _spec(call: Call[Any], app: App | None) -> t.TaskSpec:
     if refused := {option for option in given.keys() & _REFUSED_OPTIONS if given.pop(option)}:
         option = min(refused)
         off = False if option in hooks.OPTIONS else None
-        raise TypeError(f"a child or compensation cannot have `{option}`; call it with options({option}={off})")
+        remedy = f"call it with options({option}={off})" + ("" if call.app else ", or pass dtask.Call(type, payload)")
+        raise TypeError(f"a child or compensation cannot have `{option}`; {remedy}")
     return t.TaskSpec(type=call.type, durable=call.durable, **fields(given))
 
 

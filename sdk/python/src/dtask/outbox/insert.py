@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from dtask import by_name, interception, namespaces, submitting
-from dtask.errors import Invalid
+from dtask.errors import Invalid, own_successor
 from dtask.outbox.job import Job
 from dtask.outbox.table import Table
 from dtask.spec import Call, R
 from dtask.v1 import types_pb2 as t
-from dtask.words import Submitted, Words
+from dtask.words import Submitted, Words, is_own_id
 
 _PAYLOAD_BYTES_MAX, _UNIQUE_BYTES_MAX, _NAME_CHARS_MAX, _TAGS_MAX = 1 << 20, 1 << 10, 128, 32
 _ID = re.compile(r"([a-z0-9][a-z0-9-]{0,31}/)?[A-Za-z0-9][A-Za-z0-9._:-]*")
@@ -34,6 +34,8 @@ async def insert(table: Table, words: Words, call: Call[R], given: Mapping[str, 
         # The producer's access token has no effect on the namespace.
         await namespaces.check(spec, None)
         spec.id = qualified(spec.id)
+        if is_own_id(spec.id):
+            raise own_successor(spec.id)
         await words._offload(spec)
         _check(spec)
         seq = await table.insert(spec.id, spec.SerializeToString())
