@@ -13,6 +13,7 @@ interface Life {
 }
 
 const echo = task('echo', (value: unknown) => value);
+const atMostOnce = task('once', (value: unknown) => value, { delivery: 'at_most_once' });
 const fail = task('fail', ({ error }: { error: string }) => {
   throw new Error(error);
 });
@@ -102,6 +103,7 @@ function trace({ file }: Life): (sign: string) => void {
 
 const tasks = [
   echo,
+  atMostOnce,
   fail,
   failForGood,
   print,

@@ -25,8 +25,8 @@ export interface Arrival {
   leaseFrom: number;
   /** The first heartbeat that will name it. */
   namedFrom: number;
-  /** The worker takes nothing new: what it reports instead. */
-  refusal: { outcome: Halt; why: string } | undefined;
+  /** Set if the worker must not start the attempt: the outcome and error that it reports instead. */
+  refusal: { outcome: Halt | 'failed'; why: string } | undefined;
 }
 
 /** An attempt that has ended and is not acknowledged. */
@@ -71,7 +71,9 @@ export class Attempts {
     if (declined) {
       const { outcome, why } = declined;
       const notStarted = outcome === 'interrupted';
-      const report = { token, outcome, notStarted, error: why, finishedAtUs: wallClock() * 1_000 };
+      const notRetryable = outcome === 'failed';
+      const finishedAtUs = wallClock() * 1_000;
+      const report = { token, outcome, notStarted, notRetryable, error: why, finishedAtUs };
       this.#keep({ report, namedFrom: arrival.namedFrom, isSent: false });
       return undefined;
     }

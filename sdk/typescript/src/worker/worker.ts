@@ -14,7 +14,7 @@ import { clearTimeout, setImmediate, setTimeout, sleep } from '../timers.js';
 import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } from '../wire/schema.js';
 import type { Draft } from '../wire/message.js';
 import { AttemptContext, type Attempt } from './attempt.js';
-import { Attempts } from './attempts.js';
+import { Attempts, type Arrival } from './attempts.js';
 import { Capture, exitProcess } from './capture.js';
 import { now } from './clock.js';
 import { invoke } from './invoke.js';
@@ -247,19 +247,29 @@ export class Worker {
   }
 
   #open(assignments: AttemptAssignment[]): void {
-    const isLeaving = this.#drain !== undefined || this.#isPerishing;
-    const refusal = isLeaving
-      ? { outcome: 'interrupted' as const, why: 'the worker is shutting down' }
-      : undefined;
     // The leader's lease of a new attempt begins after it answered the newest answered heartbeat.
-    const arrival = { now: now(), leaseFrom: this.#link.answered, namedFrom: this.#seq + 1, refusal };
+    const arrival = { now: now(), leaseFrom: this.#link.answered, namedFrom: this.#seq + 1 };
     const attempts = assignments
-      .map((it) => this.#attempts.open(it, arrival))
+      .map((it) => this.#attempts.open(it, { ...arrival, refusal: this.#refusalOf(it) }))
       .filter((it) => it !== undefined);
     if (attempts.length === 0) return;
     // The watchdog knows of the lease before a function can block this process.
     if (!this.#watchdog.isGuarding) this.#guard();
     for (const attempt of attempts) void this.#start(attempt);
+  }
+
+  #refusalOf(assignment: AttemptAssignment): Arrival['refusal'] {
+    if (this.#drain || this.#isPerishing) return { outcome: 'interrupted', why: 'the worker is shutting down' };
+    if (!assignment.followsUnknownOutcome || !this.#isAtMostOnce(assignment)) return undefined;
+    const why =
+      `outcome_unknown: ${assignment.kind} is declared at-most-once, and an earlier attempt may have run; ` +
+      'check its effect before you retry the task';
+    this.#settings.notify(`task ${assignment.taskId} failed: ${why}`);
+    return { outcome: 'failed', why };
+  }
+
+  #isAtMostOnce({ kind }: AttemptAssignment): boolean {
+    return this.#tasks.get(kind)?.policies?.delivery === 'at_most_once';
   }
 
   async #start(attempt: Attempt): Promise<void> {
