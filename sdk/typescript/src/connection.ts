@@ -6,7 +6,7 @@ import type { Access } from './access.js';
 import { addressesOf, race } from './addresses.js';
 import { CODES, Call, CallError, type Listener } from './grpc.js';
 import { hostAndPort, outageEnds } from './outage.js';
-import { clearTimeout, setImmediate, setTimeout } from './timers.js';
+import { clearTimeout, setImmediate, setInterval, setTimeout } from './timers.js';
 import { trustHeader } from './trust.js';
 import type { Method } from './wire/message.js';
 
@@ -17,6 +17,9 @@ const HEALTH_CHECK = { path: '/grpc.health.v1.Health/Check', answer: { decode: (
 const UNANSWERED: number[] = [CODES.UNAVAILABLE, CODES.DEADLINE_EXCEEDED, CODES.CANCELLED];
 /** Milliseconds between two pings of `keepAlive`. Each must be answered before the next. */
 const PING_PERIOD = 5_000;
+/** `onSilence` looks for new bytes this often, and sends a ping after this long without any, in milliseconds. */
+const SILENCE_TICK = 100;
+const PING_AFTER = 500;
 /** Milliseconds for which a closed connection may still send what it has buffered. */
 const LINGER = 1_000;
 
@@ -164,6 +167,24 @@ export class Connection {
     const timer = setTimeout(() => setImmediate(check), PING_PERIOD).unref();
     this.#session.once('close', () => clearTimeout(timer));
     return this;
+  }
+
+  /**
+   * Calls `listener` once the node has sent nothing for `limit()` milliseconds, although it was pinged. Any byte
+   * counts, because the answer to a ping waits behind large messages. During an upload, a node sends receipts.
+   */
+  onSilence(limit: () => number, listener: () => void): void {
+    let [bytes, silence] = [this.#socket.bytesRead, 0];
+    // It counts ticks instead of reading the clock, so that a blocked event loop is not taken for silence.
+    const timer = setInterval(() => {
+      if (this.#session.destroyed) return clearTimeout(timer);
+      silence = this.#socket.bytesRead === bytes ? silence + SILENCE_TICK : 0;
+      bytes = this.#socket.bytesRead;
+      if (silence === PING_AFTER) this.#session.ping(() => {});
+      if (silence < limit()) return;
+      clearTimeout(timer);
+      listener();
+    }, SILENCE_TICK).unref();
   }
 
   /** Sends one encoded request and returns the response. */

@@ -32,7 +32,7 @@ interface Parting {
   why: string;
   /** The node does not lead, and perhaps knows who does. */
   isFollower?: boolean;
-  /** The node did not answer heartbeats. */
+  /** The node did not answer pings or heartbeats. */
   isSilent?: boolean;
   leader?: string;
   /** The worker is refused for good. */
@@ -136,6 +136,12 @@ export class Link {
         this.#part = resolve;
         if (this.#isClosed) resolve({ why: 'closed' });
         if (!connection.isUsable) return resolve({ why: 'the connection was closed' });
+        // A node that went silent and is tried again may be behind a proxy, which sends no receipts for an upload.
+        const mayBeSlow = this.#wentSilent === server;
+        connection.onSilence(
+          () => timings.CONNECTION_SILENCE_MAX + (mayBeSlow ? this.#uplink.transfer : 0),
+          () => resolve({ why: 'the node stopped responding', isSilent: true }),
+        );
         const sent = now();
         timer = setTimeout(() => resolve({ why: 'the node did not respond in time' }), timings.WELCOME_WAIT);
         const hear = (frame: LeaderToWorker): void => {
@@ -144,7 +150,7 @@ export class Link {
             [this.#stream, this.#session, this.answered] = [stream, frame.welcome.session, sent];
             // A node that went silent and still leads was only slow, for example to send a large payload.
             const longer = Math.min(2 * this.#silence, frame.welcome.leaseTtlMs / 3);
-            this.#silence = Math.max(timings.SILENCE_MAX, this.#wentSilent === server ? longer : 0);
+            this.#silence = Math.max(timings.SILENCE_MAX, mayBeSlow ? longer : 0);
             this.#wentSilent = undefined;
             // A leader's slip may not silence the worker nor make it flood.
             const every = Math.min(Math.max(frame.welcome.heartbeatMs, 100), 3_000);

@@ -27,7 +27,9 @@ export const CONNECT_WAIT = 1_000;
 export const WELCOME_WAIT = 3_000;
 /** On a slow link, the connect timeout grows up to this. */
 export const CONNECT_WAIT_MAX = 8_000;
-/** The session is given up when a heartbeat is unanswered for so long, plus the time for the data before it. */
+/** The session is given up when the connection delivers no byte for this long, as in `dtask work`. */
+export const CONNECTION_SILENCE_MAX = 2_000;
+/** A proxy answers pings itself, so a heartbeat has this limit too, plus the time for the data before it. */
 export const SILENCE_MAX = 4_000;
 /** The first wait between two tries, the longest of the first 25, and the longest of all. */
 export const PAUSE_MIN = 50;

@@ -28,6 +28,11 @@ export class Uplink {
     return this.#sent - this.#marked >= WINDOW_BYTES;
   }
 
+  /** The milliseconds that the unconfirmed bytes may take. */
+  get transfer(): number {
+    return (this.#sent - this.#confirmed) / BYTES_PER_MS;
+  }
+
   count(bytes: number): void {
     this.#sent += bytes;
   }
@@ -35,7 +40,7 @@ export class Uplink {
   /** Call this before sending a heartbeat. */
   mark(): Mark {
     this.#marked = this.#sent;
-    return { offset: this.#sent, transfer: (this.#sent - this.#confirmed) / BYTES_PER_MS };
+    return { offset: this.#sent, transfer: this.transfer };
   }
 
   confirm({ offset }: Mark): void {
