@@ -129,6 +129,8 @@ export interface Runnable {
   readonly run: Run<any, unknown>;
   readonly schema?: StandardSchemaV1 | undefined;
   readonly retryRules?: RetryRules | undefined;
+  /** A worker reads `delivery` from these, so that it also applies to a task that was submitted by name. */
+  readonly policies?: Policies | undefined;
   /** For a hook, the client that fetches a large input or result. Default: the worker's cluster and access. */
   readonly client?: Client | undefined;
   /** Set by `durable`. A worker calls this function instead of `run`. */

@@ -153,6 +153,7 @@ export async function attempt<Input, Output, Parsed = Input>(
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(before))),
     journal: null,
     storesErrorClass: true,
+    followsUnknownOutcome: false,
     movedFromUs: 0,
   };
   const { report, saved } = await runAssignment(task, assignment, options);

@@ -177,6 +177,7 @@ function assignmentOf(
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(passed))),
     journal: null,
     storesErrorClass: true,
+    followsUnknownOutcome: false,
     movedFromUs: 0,
   };
 }

@@ -97,7 +97,6 @@ export async function invoke(
     if (blobs.store) await loadValues(scope.attempt, blobs);
     const check = (result: unknown) => write(checkEncodable, result);
     const chain = withRegistered(middleware);
-    scope.roots = [task.durable ?? task.run, ...chain];
     // Without exactValues, middleware receives even a result that cannot be written, because it may convert it.
     const result = await scope.run(() =>
       execute(chain, context, guarded, hasExactValues() ? check : () => {}),
