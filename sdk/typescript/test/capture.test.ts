@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, task } from 'dtask';
+import { Client, Worker, task } from 'dtask';
 import { attempt, startScheduler } from 'dtask/testing';
 
 const scheduler = await startScheduler();
@@ -85,13 +85,15 @@ test('an error outside any task still ends the process', async () => {
   await printed(/Error: outside any task/);
 });
 
-test('with catchUnhandled: true, a rejection fails its attempt and an exception ends the process', async (t) => {
-  const plain = fork(join(import.meta.dirname, 'careless-worker.js'), ['rejections'], { env, silent: true });
-  t.after(() => plain.kill('SIGKILL'));
-  const exited = once(plain, 'exit');
-  await assert.rejects(result('forgetful', 'only-rejections'), /unhandled rejection: forgotten/);
-  await submit('obedient', 'throws');
-  assert.deepEqual(await exited, [1, null]);
+test('catchUnhandled accepts only false and all', async () => {
+  const refusal = { name: 'TypeError', message: /catchUnhandled cannot be .*; remove the option/ };
+  const nothing = task('nothing', () => {});
+  for (const catchUnhandled of [true, 'rejections', 0] as never[]) {
+    assert.throws(() => new Worker({ tasks: [nothing], catchUnhandled }), refusal);
+    await assert.rejects(attempt(nothing, undefined, { catchUnhandled }), refusal);
+  }
+  for (const catchUnhandled of [false, 'all'] as const)
+    assert.equal((await attempt(nothing, undefined, { catchUnhandled })).outcome, 'succeeded');
 });
 
 test('the testing kit captures the console, and then restores it', async (t) => {

@@ -56,7 +56,4 @@ process.on('message', (message) => {
   process.send?.('done');
 });
 const careless = task('careless', (name: string, context) => handlers[name]?.(context));
-await new Worker({
-  tasks: [careless],
-  ...(process.argv[2] === 'rejections' && { catchUnhandled: true }),
-}).run();
+await new Worker({ tasks: [careless] }).run();

@@ -1,13 +1,11 @@
 // A worker whose handlers keep state between attempts, start helpers and clean up.
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { exec, execSync, spawn, type ChildProcess } from 'node:child_process';
+import { exec, execSync, spawn, spawnSync, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
-import type { Writable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker as Thread } from 'node:worker_threads';
-import { Again, Client, Worker, task, type Context } from 'dtask';
-import { z } from 'zod';
+import { Again, Worker, shared, task, type Context } from 'dtask';
 
 /** Appends to a file until its folder is removed. */
 const loop = (file: string) => `while echo . >> ${file}; do sleep 0.1; done`;
@@ -18,42 +16,39 @@ const startThread = (file: string) =>
 const cleanUp = (file: string) => once(exec(`sleep 1.5 && touch ${file}.clean`), 'exit');
 const stopped = ({ signal }: Context) => sleep(120_000, undefined, { signal });
 
-class Browser {
-  readonly #process: ChildProcess;
-  constructor(file: string) {
-    this.#process = start(file).on('exit', () => console.log(this.#process.pid));
-  }
-}
-class Service {
-  helper: ChildProcess | undefined;
-  run = (file: string, context: Context) => (
-    (this.helper ??= start(file)).stdin!.write('x'),
-    stopped(context)
-  );
-}
+const background = (file: string) => `(${loop(file)}) > /dev/null 2>&1 &`;
+/** Starts a thread that leaves a process behind. */
+const leaveBehind = (file: string) =>
+  once(thread(`require('child_process').execSync('${background(file)}')`), 'exit');
 let helper: ChildProcess | undefined;
 let latest: ChildProcess | undefined;
 let stuck: ChildProcess | undefined;
-let input: Writable | undefined;
 let pooled: Thread | undefined;
-let browser: Promise<Browser> | undefined;
-const getBrowser = (file: string) => (browser ??= Promise.resolve(new Browser(file)));
-const tunnels = new Map<string, ChildProcess>();
-const globals = globalThis as { tunnel?: ChildProcess };
-// A handler's libraries have far more objects than the worker can search for its helper.
-const [schema, client] = [z.string(), new Client()];
 const tenant = new AsyncLocalStorage<string>();
 
 const handlers: Record<string, (file: string, context: Context) => unknown> = {
-  variable: (file, context) => ((helper ??= start(file)).stdin!.write('x'), stopped(context)),
-  stdin: (file, context) => ((input ??= start(file).stdin).write('x'), stopped(context)),
-  'private-field': (file, context) =>
-    getBrowser(schema.parse(z.string().parse(file))).then(() => client && stopped(context)),
-  map: (file, context) => (tunnels.set(file, start(file)), stopped(context)),
-  global: (file, context) => ((globals.tunnel ??= start(file)), stopped(context)),
-  service: new Service().run,
-  thread: (file, context) => ((pooled ??= startThread(file)).postMessage('x'), stopped(context)),
+  shared: (file, context) => (shared(() => start(file)), stopped(context)),
+  'shared-after-await': (file, context) =>
+    shared(() => sleep(1).then(() => start(file))).then(() => stopped(context)),
+  'shared-thread': (file, context) => (shared(() => startThread(file)), stopped(context)),
+  // The attempt's own thread must not be taken for the parent of these.
+  'shared-execSync': (file, context) => (
+    shared(() => execSync(background(file))),
+    thread(''),
+    stopped(context)
+  ),
+  'shared-before-thread': (file, context) => (shared(() => start(file)), thread(''), stopped(context)),
+  'shared-thread-orphan': (file, context) =>
+    shared(() => leaveBehind(file)).then(() => (thread(''), stopped(context))),
+  unref: (file, context) => (start(file).unref(), stopped(context)),
+  'unref-thread-subprocess': (file, context) => (
+    thread(`require('child_process').exec('${loop(file)}')`).unref(),
+    stopped(context)
+  ),
 
+  variable: (file, context) => ((helper ??= start(file)).stdin!.write('x'), stopped(context)),
+  'thread-variable': (file, context) => ((pooled ??= startThread(file)).postMessage('x'), stopped(context)),
+  'after-shared': (file, context) => shared(() => sleep(1)).then(() => (start(file), stopped(context))),
   async local(file, context) {
     const child = start(file);
     child.on('exit', () => console.log(child.pid, Boolean(worker))).stdin.write('x');
@@ -77,11 +72,16 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
   ),
   'thread-server': (file, context) => (
     thread(
-      `require('child_process').spawn('${loop(file)}', { shell: true, stdio: 'ignore' }).unref(); setInterval(() => {}, 1e3)`,
+      `require('child_process').spawn('${loop(file)}', { shell: true, stdio: 'ignore', env: {} }); setInterval(() => {}, 1e3)`,
     ),
     stopped(context)
   ),
-  stray: (file, context) => (execSync(`(${loop(file)}) &`, { stdio: 'ignore' }), stopped(context)),
+  'thread-orphan': (file, context) => leaveBehind(file).then(() => stopped(context)),
+  'execSync-orphan': (file, context) => (execSync(background(file)), stopped(context)),
+  'spawnSync-orphan': (file, context) => (
+    spawnSync('/bin/sh', ['-c', background(file)], { env: { PATH: '/bin' } }),
+    stopped(context)
+  ),
   'endless-cleanup': (file, context) => (start(file), stopped(context).finally(() => start(file))),
 
   cleanup: (file, context) => (
@@ -93,10 +93,6 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
     stopped(context).finally(() => thread(`require('fs').writeFileSync('${file}.clean', '')`))
   ),
   'cleanup-after-kill': (file) => once(start(file), 'exit').finally(() => cleanUp(file)),
-  'cleanup-after-shared-kill': (file) => (
-    tunnels.set(file, start(file)),
-    once(tunnels.get(file)!, 'exit').finally(() => cleanUp(file))
-  ),
   'cleanup-after-thread-kill': (file) => once(startThread(file), 'exit').finally(() => void cleanUp(file)),
   async 'save-after-kill'(ending, context) {
     if (context.attempt > 1) return context.saved;
@@ -111,10 +107,6 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
   async respawns(file) {
     for (;;) await once(start(file), 'exit');
   },
-  'blocked-thread': (file, context) => (
-    thread(`require('child_process').execSync('${loop(file)}', { detached: true })`),
-    stopped(context)
-  ),
 
   async tenant(name) {
     const before = tenant.getStore() ?? 'none';

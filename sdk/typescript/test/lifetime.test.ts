@@ -43,7 +43,7 @@ const workers = {
   main: startWorker('main'),
   bundled: startWorker('bundled', bundle),
   bare: startWorker('bare'),
-  blocked: startWorker('blocked'),
+  late: startWorker('late'),
   freed: startWorker('freed'),
   stuck: startWorker('stuck'),
   recycled: startWorker('recycled'),
@@ -76,22 +76,31 @@ const resultOf = async (type: string, input: string, queue: string) =>
 
 describe('lifetimes', { concurrency: true }, () => {
   for (const ending of ['returns', 'aborts', 'sleeps', 'repeats', 'fails']) {
-    test(`a save after a kill is kept: the handler ${ending}`, async () => {
+    test(`a save after a kill is ignored: the handler ${ending}`, async () => {
       const options = { queue: 'freed', timeout: '1s', retries: 1, backoff: { base: 1 } } as const;
-      assert.equal(await (await client.submit('save-after-kill', ending, options)).result(WAIT), 'after');
+      assert.equal(await (await client.submit('save-after-kill', ending, options)).result(WAIT), 'before');
     });
   }
 
-  test('a save after a kill adds a warning to the log', async () => {
+  test('a save that is ignored is logged', async () => {
     const options = { queue: 'freed', timeout: '1s', retries: 0 } as const;
     const { id } = await client.submit('save-after-kill', 'returns', options);
     await client.wait(id, WAIT);
     let log = '';
     for await (const piece of client.logs(id)) log += piece;
-    assert.equal(log.match(/saved after subprocesses were stopped/g)?.length, 1);
+    assert.equal(log.match(/not saved, because a subprocess was killed/g)?.length, 1);
   });
 
-  for (const type of ['variable', 'stdin', 'private-field', 'map', 'global', 'service', 'thread']) {
+  for (const type of [
+    'shared',
+    'shared-after-await',
+    'shared-thread',
+    'shared-execSync',
+    'shared-before-thread',
+    'shared-thread-orphan',
+    'unref',
+    'unref-thread-subprocess',
+  ]) {
     test(`a shared helper outlasts the attempt that started it: ${type}`, async () => {
       const file = await cancelled(type);
       const { size } = statSync(file);
@@ -100,6 +109,9 @@ describe('lifetimes', { concurrency: true }, () => {
   }
 
   for (const type of [
+    'variable',
+    'thread-variable',
+    'after-shared',
     'local',
     'local-thread',
     'awaited',
@@ -107,6 +119,10 @@ describe('lifetimes', { concurrency: true }, () => {
     'unmarked-grandchild',
     'thread-subprocess',
     'thread-execSync',
+    'thread-server',
+    'thread-orphan',
+    'execSync-orphan',
+    'spawnSync-orphan',
     'endless-cleanup',
   ]) {
     test(`an attempt's own child is killed, and that is logged: ${type}`, async () => {
@@ -125,7 +141,7 @@ describe('lifetimes', { concurrency: true }, () => {
     });
   }
 
-  for (const type of ['cleanup-after-kill', 'cleanup-after-shared-kill', 'cleanup-after-thread-kill']) {
+  for (const type of ['cleanup-after-kill', 'cleanup-after-thread-kill']) {
     test(`a handler that a kill frees gets a grace period: ${type}`, async () => {
       assert.ok(existsSync(`${await cancelled(type, 'freed')}.clean`));
       assert.equal(workers.freed.child.exitCode, null);
@@ -138,17 +154,11 @@ describe('lifetimes', { concurrency: true }, () => {
   });
 
   test('a minified bundle tells shared helpers from its own children', async () => {
-    for (const type of ['variable', 'private-field', 'local']) {
-      await cancelled(type, 'bundled');
-      const line = () => workers.bundled.stderr.match(`type ${type}, .*(killing|keeps running)`);
-      await until(line);
-      assert.equal(line()![1], type === 'local' ? 'killing' : 'keeps running', type);
-    }
-  });
-
-  test('a thread that cannot be terminated does not end the worker', async () => {
-    await cancelled('blocked-thread', 'blocked');
-    assert.equal(await resultOf('bystander', folder, 'blocked'), 'finished');
+    const file = await cancelled('shared', 'bundled');
+    await cancelled('execSync-orphan', 'bundled');
+    await until(() => workers.bundled.stderr.match(/type execSync-orphan, .*killing/));
+    const { size } = statSync(file);
+    await until(() => statSync(file).size > size + 4);
   });
 
   for (const queue of ['main', 'bare']) {
@@ -169,17 +179,10 @@ describe('lifetimes', { concurrency: true }, () => {
   });
 
   test('process.exit(1) after an attempt is logged, and the worker continues', async () => {
-    await resultOf('late-error', '', 'blocked');
-    await until(() => workers.blocked.stderr.includes('process.exit(1)'));
-    assert.match(workers.blocked.stderr, /the worker continues.*catchUnhandled: true/);
-    assert.equal(await resultOf('bystander', folder, 'blocked'), 'finished');
-  });
-
-  test('subprocesses that execSync or a thread left behind are logged', async () => {
-    await cancelled('stray', 'bundled');
-    await until(() => workers.bundled.stderr.includes('subprocesses of unknown origin keep running'));
-    await cancelled('thread-server', 'bundled');
-    await until(() => workers.bundled.stderr.split('of unknown origin keep running').length > 2);
+    await resultOf('late-error', '', 'late');
+    await until(() => workers.late.stderr.includes('process.exit(1)'));
+    assert.match(workers.late.stderr, /the worker continues; to end it, exit with status 0\n/);
+    assert.equal(await resultOf('bystander', folder, 'late'), 'finished');
   });
 
   const options = { tasks: [task('echo', (text: string) => text)], queues: ['own'], notify: () => {} };

@@ -7,7 +7,7 @@ import { exit } from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { Worker as Thread } from 'node:worker_threads';
-import type { Context } from 'dtask';
+import { shared, type Context } from 'dtask';
 import { THROWABLES } from './throwables.js';
 
 export interface Case {
@@ -46,7 +46,7 @@ function abandons(start: Case['run'], keepsWriting = false): Case {
   return { run, error: /cancelled/, isCancelled: true, keepsWriting };
 }
 
-/** Runs functions outside of any attempt, as a pool's other users would. */
+/** Runs functions outside of any attempt, as the callbacks of a pooled connection do. */
 const outside: (() => void)[] = [];
 setInterval(() => outside.shift()?.(), 20).unref();
 
@@ -124,10 +124,11 @@ export const CASES: Record<string, Case> = {
     promisify(exec)(`(${writer(file)}) | cat`, { signal }),
   ),
   'a daemon': abandons((file) => spawn('sh', ['-c', writer(file)], { detached: true }), true),
-  "a pool's subprocess": abandons((file) => {
+  'a shared subprocess': abandons((file) => shared(() => exec(writer(file))), true),
+  'a subprocess that gets its input from other code': abandons((file) => {
     const child = exec(`read job; ${writer(file)}`);
     outside.push(() => child.stdin?.write('job\n'));
-  }, true),
+  }),
 
   'process.exit in a thread': { run: async () => (await once(thread('process.exit(3)'), 'exit'))[0] === 3 },
   'an exception in a thread': {

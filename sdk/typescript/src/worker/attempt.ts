@@ -37,9 +37,12 @@ export class Attempt {
   /** Whether `allowCleanup` can still postpone the deadline. */
   mayCleanUp = true;
   /** Set by a kill, because a handler that ignores exit statuses may then save partial output. */
-  warnsOnSave = false;
+  ignoresSaves = false;
   readonly #timeoutAt: number;
-  #stop: { halt: Halt; killAt: number } | undefined;
+  /** Without `halt`, the handler has ended by itself, and only the work that it has left is stopped. */
+  #stop: { halt?: Halt; killAt: number } | undefined;
+  /** How the handler has ended, while its work is being stopped. */
+  #ending: Ending | undefined;
   #abort: AbortController | undefined;
   /** The results of its upstreams that were loaded from the store, by name. */
   upstreams: Map<string, Uint8Array> | undefined;
@@ -64,7 +67,7 @@ export class Attempt {
   get signal(): AbortSignal {
     if (!this.#abort) {
       this.#abort = new AbortController();
-      if (this.#stop) this.#abort.abort(new Stopped(SAID[this.#stop.halt]));
+      if (this.halt) this.#abort.abort(new Stopped(SAID[this.halt]));
     }
     return this.#abort.signal;
   }
@@ -99,6 +102,12 @@ export class Attempt {
     if (!this.#stop && now >= this.#timeoutAt) this.#stop = { halt: 'timed_out', killAt: now + STOP_GRACE };
   }
 
+  /** The handler has ended, but has left work behind, which must be dead by `killAt`. */
+  awaitWork(ending: Ending, killAt: number): void {
+    this.#ending = ending;
+    this.#stop ??= { killAt };
+  }
+
   /** Names the attempt in a log line. */
   describe(): string {
     const { taskId, kind, run, attempt } = this.assignment;
@@ -114,12 +123,13 @@ export class Attempt {
       return;
     }
     this.#stop.killAt = Math.min(this.#stop.killAt, killAt);
-    if (STRENGTH[halt] > STRENGTH[this.#stop.halt]) this.#stop.halt = halt;
+    // A drain does not replace the outcome of a handler that has ended.
+    if (STRENGTH[halt] > STRENGTH[this.#stop.halt ?? 'interrupted']) this.#stop.halt = halt;
   }
 
   /** Gives a handler that a kill may have freed one more grace period. `expire` still enforces the lease. */
   allowCleanup(now: number): void {
-    this.warnsOnSave = true;
+    this.ignoresSaves = true;
     if (!this.mayCleanUp || (this.#stop?.halt !== 'cancelled' && this.#stop?.halt !== 'timed_out')) return;
     this.mayCleanUp = false;
     this.#stop.killAt = now + STOP_GRACE;
@@ -167,6 +177,7 @@ export class Attempt {
 
   /** The report that becomes true once the process has exited while this function was running. */
   exitReport(): Draft<AttemptReport> {
+    if (this.#ending && !this.halt) return this.report(this.#ending);
     const error = this.halt
       ? `the worker process exited to stop the handler (${this.halt})`
       : 'the worker process exited because the handler of another task did not stop';
@@ -251,11 +262,12 @@ export class AttemptContext implements Context {
 
   // Bound, so that each can be handed on by itself.
   readonly save = (value: unknown): void => {
+    if (this.#attempt.ignoresSaves)
+      return this.log(
+        'not saved, because a subprocess was killed; the next attempt gets the previous checkpoint',
+      );
     this.#attempt.notes.save(value, this.type);
     this.#saving();
-    if (!this.#attempt.warnsOnSave) return;
-    this.#attempt.warnsOnSave = false;
-    this.log('warning: saved after subprocesses were stopped; their output may be incomplete');
   };
   readonly progress = (percent: number, note = '', data?: unknown): void => {
     this.#attempt.notes.setProgress(percent, note, data, this.type);

@@ -8,12 +8,12 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptions } from 'node:util';
 import type { Worker as Thread } from 'node:worker_threads';
 import type { Attempt } from './attempt.js';
-import { MARKER, type Children } from './children.js';
-import { noteOwnProcess } from './strays.js';
+import { MARKER, nextThreadMarker, type Children } from './children.js';
 
 /** The other methods of the console, such as `table` and `trace`, call these. */
 const METHODS = ['log', 'info', 'debug', 'warn', 'error', 'dir'] as const;
 type Method = (this: unknown, ...values: any[]) => unknown;
+type SpawnOptions = { detached?: boolean; envPairs?: string[] };
 
 export interface CaptureOptions {
   /** Whether a handler's `console` output is also written to its attempt's log. Default: true. */
@@ -21,9 +21,9 @@ export interface CaptureOptions {
   /**
    * Which faults of a handler affect only its attempt. The default, `'all'`, covers unhandled rejections,
    * uncaught exceptions and `process.exit`, and ends the subprocesses and threads of a stopped attempt.
-   * `true` covers only unhandled rejections, and `false` covers nothing.
+   * `false` covers nothing.
    */
-  catchUnhandled?: boolean | 'all';
+  catchUnhandled?: false | 'all';
 }
 
 /** The attempt that code belongs to. */
@@ -51,14 +51,20 @@ let isPrinting = false;
 /** What one worker captures. */
 export class Capture {
   readonly console: boolean;
-  readonly errors: boolean | 'all';
+  readonly errors: boolean;
   /** The async context in which the worker was started. */
   #root: AsyncResource | undefined;
 
   constructor(options: CaptureOptions) {
     const { captureConsole = true, catchUnhandled = 'all' } = options;
+    if (catchUnhandled !== false && catchUnhandled !== 'all') {
+      throw new TypeError(
+        `catchUnhandled cannot be ${inspect(catchUnhandled)}; remove the option, because the default, 'all', ` +
+          "catches a handler's unhandled errors and keeps its subprocesses from running beside its retry",
+      );
+    }
     this.console = captureConsole;
-    this.errors = catchUnhandled;
+    this.errors = catchUnhandled === 'all';
   }
 
   open(): void {
@@ -66,7 +72,7 @@ export class Capture {
     if (!this.console && !this.errors) return;
     if (this.console) install(hookConsole);
     if (this.errors) install(hookErrors);
-    if (this.errors === 'all') install(hookProcess);
+    if (this.errors) install(hookProcess);
     opened.add(this);
   }
 
@@ -107,10 +113,14 @@ export async function waitingForTask<Result>(wait: Promise<Result>): Promise<Res
   }
 }
 
-/** Calls `work` as code of no attempt. */
-export function outsideAttempts(work: () => void): void {
-  if (owners.getStore()) owners.run(undefined, work);
-  else work();
+/**
+ * Calls `work` as code of no attempt, as if it ran at module level, and returns its result. The subprocesses and
+ * threads that it starts, also after an `await`, keep running when the calling attempt fails or is stopped.
+ *
+ * @example browser ??= shared(() => launchBrowser());
+ */
+export function shared<Result>(work: () => Result): Result {
+  return owners.getStore() ? owners.run(undefined, work) : work();
 }
 
 /** Ends the process, even if the caller runs as code of an attempt. */
@@ -134,7 +144,6 @@ function hookErrors(): (() => void)[] {
 function intercept(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void {
   const owner = owners.getStore();
   if (!owner?.capture.errors || !opened.has(owner.capture)) return;
-  if (origin === 'uncaughtException' && owner.capture.errors !== 'all') return;
   if (process.listenerCount('uncaughtException') > 0 || process.hasUncaughtExceptionCaptureCallback()) return;
   process.once('uncaughtException', () => {
     if (error !== undefined && error === owner.exit) return;
@@ -165,7 +174,7 @@ function hookConsole(): (() => void)[] {
 function hookProcess(): (() => void)[] {
   const containing = () => {
     const owner = owners.getStore();
-    return owner?.capture.errors === 'all' && opened.has(owner.capture) ? owner : undefined;
+    return owner?.capture.errors && opened.has(owner.capture) ? owner : undefined;
   };
   const exit =
     (original: Method): Method =>
@@ -181,29 +190,49 @@ function hookProcess(): (() => void)[] {
         return original.apply(this, values);
       return owners.run(undefined, () => original.apply(this, values));
     };
+  const parentOf = (options: SpawnOptions) => (options?.detached ? undefined : containing()?.children);
   // Every asynchronous function of `child_process` calls this method, however the function was imported.
   const spawn = (original: Method): Method =>
-    function (options: { detached?: boolean; envPairs?: string[] }) {
-      const children = options?.detached ? undefined : containing()?.children;
-      if (!children) {
-        const result = original.call(this, options);
-        noteOwnProcess(this as ChildProcess);
-        return result;
-      }
-      const others = options.envPairs?.filter((pair) => !pair.startsWith(`${MARKER}=`)) ?? [];
-      const result = original.call(this, { ...options, envPairs: [...others, children.marker] });
-      children.addProcess(this as ChildProcess);
+    function (options: SpawnOptions) {
+      const children = parentOf(options);
+      const result = original.call(this, marked(options, children));
+      children?.addProcess(this as ChildProcess);
       return result;
     };
-  const started = (message: unknown) =>
-    containing()?.children.addThread((message as { worker: Thread }).worker);
+  const spawnSync = (original: Method): Method =>
+    function (options: SpawnOptions) {
+      return original.call(this, marked(options, parentOf(options)));
+    };
+  const started = (message: unknown) => {
+    const marker = nextThreadMarker();
+    containing()?.children.addThread((message as { worker: Thread }).worker, marker);
+  };
+  nextThreadMarker();
   subscribe('worker_threads', started);
   return [
     wrap(process, 'exit', exit),
     wrap(process, 'emit', emit),
     wrap(ChildProcess.prototype, 'spawn', spawn),
+    wrap(syncSpawner(), 'spawn', spawnSync),
     () => unsubscribe('worker_threads', started),
   ];
+}
+
+/** Marks a subprocess as one of `children`. Any other must not inherit the marker of the next thread. */
+function marked(options: SpawnOptions, children: Children | undefined): SpawnOptions {
+  const others = options?.envPairs?.filter((pair) => !pair.startsWith(`${MARKER}=`));
+  if (!children && others?.length === options?.envPairs?.length) return options;
+  return { ...options, envPairs: [...(others ?? []), children?.marker ?? `${MARKER}=0`] };
+}
+
+/** The object whose `spawn` every synchronous function of `child_process` calls. No public API leads to it. */
+function syncSpawner(): object {
+  try {
+    return (process as unknown as { binding(name: string): object }).binding('spawn_sync');
+  } catch {
+    // Node's permission model forbids the call.
+    return {};
+  }
 }
 
 /** Replaces a method. Returns a function that undoes this, unless the method has been replaced again. */

@@ -1,9 +1,8 @@
-// The subprocesses and threads that one attempt has started. If the attempt is stopped, they are ended
+// The subprocesses and threads that one attempt has started. If the attempt fails or is stopped, they are ended
 // before it is reported, because its retry must not run beside them.
 //
-// A pool starts its members on demand, in whichever attempt needs one first, and other attempts depend on
-// them. A child is therefore spared once it has been `unref`ed or has received input from other code, and
-// if a later attempt can refer to it.
+// A child belongs to the attempt that started it, unless the code says that it is shared: with `shared`, with
+// `detached: true`, or by calling its `unref`.
 import { ChildProcess } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import type { Worker as Thread } from 'node:worker_threads';
@@ -17,7 +16,6 @@ import {
   signal,
   type Selection,
 } from './process-table.js';
-import { referencesOf } from './references.js';
 
 /** The environment variable that marks this process's subprocesses. Its value identifies their attempt. */
 export const MARKER = `DTASK_PARENT_${randomBytes(6).toString('hex').toUpperCase()}`;
@@ -27,10 +25,18 @@ const POLL_INTERVAL = 100;
 
 let lastId = 0;
 
+/**
+ * A thread copies `process.env` when it starts, and passes it on to its subprocesses. Call this after each start.
+ * It returns the marker that the new thread has got, and sets another one for the next thread.
+ */
+export function nextThreadMarker(): string {
+  const marker = `${MARKER}=${process.env[MARKER]}`;
+  process.env[MARKER] = `${++lastId}.thread`;
+  return marker;
+}
+
 /** The attempt, as its children need it. */
 interface Parent {
-  /** Whether the caller runs as code of this attempt. */
-  isOwnCode(): boolean;
   /** Whether the attempt's signal has been aborted. */
   isStopping(): boolean;
   notify(line: string): void;
@@ -39,22 +45,19 @@ interface Parent {
 interface Child {
   readonly handle: ChildProcess | Thread;
   readonly name: string;
-  /** For a thread, the kernel's id, by which its subprocesses are found. */
-  readonly kernelId: number | undefined;
+  /** For a thread, the kernel's id, which finds even those of its subprocesses that lack its marker. */
+  readonly kernelId?: number | undefined;
   /** It was started after the stop request, so it may run for the rest of the grace period. */
   readonly isCleanup: boolean;
-  hasInput?: true;
-  /** The attempt was waiting for its exit at the stop request. */
-  wasAwaited?: true;
-  /** Whether a later attempt can use it. It is set when the attempt is stopped. */
-  isShared?: boolean;
   isKilled?: true;
 }
 
 export class Children {
   readonly #id = `${MARKER}=${++lastId}.`;
-  /** The running children, except the members of pools. */
+  /** The running children that are not shared. */
   readonly #running = new Set<Child>();
+  /** The markers of its threads, whose subprocesses can outlast them. */
+  readonly #threadMarkers = new Map<string, Pick<Child, 'isCleanup'>>();
   readonly #spared = new Set<number>();
   /** The processes that have been sent a signal. Their parent, by which they were found, may be gone. */
   readonly #signalled = new Set<number>();
@@ -69,57 +72,48 @@ export class Children {
     return this.#id + (this.#parent.isStopping() ? 'cleanup' : 'work');
   }
 
-  addProcess(child: ChildProcess): void {
-    if (child.pid === undefined) return;
-    const input = this.#add(child, `subprocess ${child.pid} (${child.spawnfile})`);
-    beforeCall(child, 'send', input);
-    if (child.stdin) beforeCall(child.stdin, 'write', input);
+  /** Whether a terminated thread still runs. One that is blocked in native code ends when that call returns. */
+  get hasBlockedThread(): boolean {
+    return [...this.#running].some((it) => it.isKilled && !(it.handle instanceof ChildProcess));
   }
 
-  addThread(thread: Thread): void {
-    beforeCall(thread, 'postMessage', this.#add(thread, `thread ${thread.threadId}`, newestThread()));
+  addProcess(handle: ChildProcess): void {
+    const { pid, spawnfile } = handle;
+    if (pid === undefined) return;
+    this.#add({ handle, name: `subprocess ${pid} (${spawnfile})` }, () => this.#spared.add(pid));
   }
 
-  /** Returns the function to call when the child receives input. */
-  #add(handle: Child['handle'], name: string, kernelId?: number): () => void {
-    const child: Child = { handle, name, kernelId, isCleanup: this.#parent.isStopping() };
+  addThread(handle: Thread, marker: string): void {
+    this.#threadMarkers.set(marker, { isCleanup: this.#parent.isStopping() });
+    const thread = { handle, name: `thread ${handle.threadId}`, kernelId: newestThread() };
+    this.#add(thread, () => this.#threadMarkers.delete(marker));
+  }
+
+  #add(started: Omit<Child, 'isCleanup'>, onShared: () => void): void {
+    const child = { ...started, isCleanup: this.#parent.isStopping() };
+    const { handle } = child;
+    const unref = handle.unref.bind(handle);
     this.#running.add(child);
     handle.once('exit', () => this.#running.delete(child));
-    handle.on('removeListener', (event) => {
-      if ((event === 'exit' || event === 'close') && this.#parent.isStopping()) child.wasAwaited = true;
-    });
-    const spare = () => {
-      if (this.#running.delete(child) && handle instanceof ChildProcess) this.#spared.add(handle.pid!);
+    handle.unref = () => {
+      if (this.#running.delete(child)) onShared();
+      return unref();
     };
-    beforeCall(handle, 'unref', spare);
-    return () => (this.#parent.isOwnCode() ? (child.hasInput = true) : spare());
   }
 
   /**
    * Terminates the threads, and sends the subprocesses SIGTERM and then SIGKILL once `isOverdue` is true.
-   * Cleanup is left alone until then. `roots` are the handler and its middleware.
+   * Cleanup is left alone until then.
    * If it kills something that the handler may be waiting for, it calls `onKill` before that can resume.
    */
-  async stop(roots: object[], isOverdue: () => boolean, onKill?: () => void): Promise<void> {
-    await this.#findShared(roots);
-    this.#kill(
-      this.#own().filter((it) => !it.isCleanup),
-      'SIGTERM',
-    );
+  async stop(isOverdue: () => boolean, onKill?: () => void): Promise<void> {
+    this.#kill('SIGTERM');
     // Reading /proc blocks the event loop, so it is left until the direct children have exited.
-    while (!isOverdue() && (this.#own().length > 0 || findProcesses(this.#select([])).length > 0)) {
+    while (!isOverdue() && (this.#running.size > 0 || findProcesses(this.#select([], true)).length > 0)) {
       await sleep(POLL_INTERVAL);
-      await this.#findShared(roots);
     }
-    this.#kill(this.#own(), 'SIGKILL');
-    if (this.#own().length > 0 || this.#signalled.size > 0) onKill?.();
-    const threads = () => this.#own().filter((it) => it.isKilled && !(it.handle instanceof ChildProcess));
-    if (threads().length > 0) await sleep(POLL_INTERVAL);
-    for (const { name } of threads()) {
-      this.#parent.notify(
-        `${name} is blocked in native code, and ends when that call returns; a retry may run beside it`,
-      );
-    }
+    this.#kill('SIGKILL');
+    if (this.#running.size > 0 || this.#signalled.size > 0) onKill?.();
   }
 
   /** Call this after `stop` if the attempt continues, because other processes may get the same ids. */
@@ -127,51 +121,24 @@ export class Children {
     this.#signalled.clear();
   }
 
-  /** Kills the children that `stop` has left for later attempts. Returns whether there were any. */
-  killShared(): boolean {
-    const shared = [...this.#running].filter((it) => it.isShared);
-    for (const child of shared) child.isShared = false;
-    if (shared.length > 0) this.#kill(shared, 'SIGKILL');
-    return shared.length > 0;
-  }
-
-  #own(): Child[] {
-    return [...this.#running].filter((it) => !it.isShared);
-  }
-
-  async #findShared(roots: object[]): Promise<void> {
-    const undecided = () => [...this.#running].filter((it) => it.isShared === undefined);
-    for (const child of undecided()) {
-      if (!child.hasInput && (child.wasAwaited || (child.handle as ChildProcess).killed))
-        child.isShared = false;
-    }
-    if (undecided().length === 0) return;
-    const { found, isPartial } = await referencesOf(roots);
-    for (const child of undecided()) {
-      const { handle, hasInput = false, name } = child;
-      const takesRequests = hasInput && !handle.stdin?.writableEnded;
-      child.isShared =
-        [handle, handle.stdin].some((it) => it && found.has(it)) || (isPartial && takesRequests);
-      if (child.isShared) this.#parent.notify(`${name} keeps running, because later tasks may use it`);
-    }
-  }
-
-  #select(children: Child[], kind = ''): Selection {
+  #select(children: Child[], withCleanup: boolean): Selection {
+    const threads = [...this.#threadMarkers].filter(([, it]) => withCleanup || !it.isCleanup);
     return {
       session: sessionOf(process.pid),
-      marker: this.#id + kind,
+      markers: [this.#id + (withCleanup ? '' : 'work'), ...threads.map(([marker]) => marker)],
       roots: [
         ...pidsOf(children),
         ...children.flatMap((it) => childrenOfThread(it.kernelId)),
         ...this.#signalled,
       ],
-      spared: [...this.#spared, ...pidsOf([...this.#running].filter((it) => it.isShared))],
+      spared: this.#spared,
     };
   }
 
-  /** Signals these children, their descendants and the attempt's orphans, and logs each of them once. */
-  #kill(children: Child[], how: 'SIGTERM' | 'SIGKILL'): void {
-    const selection = this.#select(children, how === 'SIGTERM' ? 'work' : '');
+  /** Signals the children, their descendants and the attempt's orphans, and logs each of them once. */
+  #kill(how: 'SIGTERM' | 'SIGKILL'): void {
+    const children = [...this.#running].filter((it) => how === 'SIGKILL' || !it.isCleanup);
+    const selection = this.#select(children, how === 'SIGKILL');
     const direct = pidsOf(children);
     const others = findProcesses(selection).filter(
       (pid) => !direct.includes(pid) && !this.#signalled.has(pid),
@@ -193,21 +160,11 @@ export class Children {
     for (const pid of others) if (how === 'SIGKILL' || signal(pid, how)) this.#signalled.add(pid);
     if (names.length === 0) return;
     this.#parent.notify(
-      `killing ${names.join(', ')}; call unref() on a subprocess or thread that must outlast a stopped attempt`,
+      `killing ${names.join(', ')}; if other tasks use a subprocess or thread, start it inside shared(() => ...)`,
     );
   }
 }
 
 function pidsOf(children: Child[]): number[] {
   return children.flatMap(({ handle }) => (handle instanceof ChildProcess ? [handle.pid!] : []));
-}
-
-/** Calls `listener` before each call of an object's method, if the object has that method. */
-function beforeCall<Target>(target: Target, method: keyof Target, listener: () => unknown): void {
-  const original = target[method];
-  if (typeof original !== 'function') return;
-  target[method] = ((...values: unknown[]) => {
-    listener();
-    return original.apply(target, values);
-  }) as Target[keyof Target];
 }

@@ -8,8 +8,8 @@ import { opendirSync, readFileSync, readdirSync, readlinkSync } from 'node:fs';
 export interface Selection {
   /** The id of the worker's session. */
   session: number | undefined;
-  /** Selects the processes whose environment contains this text. Each entry there ends with a NUL. */
-  marker: string;
+  /** Selects the processes whose environment contains one of these texts. Each entry there ends with a NUL. */
+  markers: string[];
   /** Also selects these processes. */
   roots: Iterable<number>;
   /** Leaves out these processes and their descendants. */
@@ -26,7 +26,7 @@ export function sessionOf(pid: number): number | undefined {
 }
 
 /** The ids of the selected processes that are alive. */
-export function findProcesses({ session, marker, roots, spared = [] }: Selection): number[] {
+export function findProcesses({ session, markers, roots, spared = [] }: Selection): number[] {
   if (session === undefined) return [];
   const parents = new Map<number, number>();
   for (const pid of readdirSync('/proc').map(Number).filter(Number.isInteger)) {
@@ -38,7 +38,10 @@ export function findProcesses({ session, marker, roots, spared = [] }: Selection
     for (const pid of all) for (const [child, parent] of parents) if (parent === pid) all.add(child);
     return all;
   };
-  const marked = [...parents.keys()].filter((pid) => read(pid, 'environ').includes(marker));
+  const marked = [...parents.keys()].filter((pid) => {
+    const environment = read(pid, 'environ');
+    return markers.some((it) => environment.includes(it));
+  });
   const excluded = withDescendants(spared);
   return [...withDescendants([...roots, ...marked])].filter((pid) => parents.has(pid) && !excluded.has(pid));
 }
@@ -78,23 +81,10 @@ export function newestThread(): number | undefined {
   }
 }
 
-/**
- * The subprocesses whose output one of this process's threads reads. They pass to another thread when it exits.
- * Any other may be a server that is meant to outlive the thread.
- */
+/** The subprocesses of one of this process's threads. They pass to another thread when it exits. */
 export function childrenOfThread(id: number | undefined): number[] {
   if (id === undefined || id === process.pid) return [];
-  return read(process.pid, `task/${id}/children`).split(' ').filter(Boolean).map(Number).filter(isPiped);
-}
-
-/** Node.js connects a subprocess's piped output through a socket. */
-function isPiped(pid: number): boolean {
-  try {
-    const output = readlinkSync(`/proc/${pid}/fd/1`);
-    return output.startsWith('socket:') && output !== readlinkSync('/proc/self/fd/1');
-  } catch {
-    return false;
-  }
+  return read(process.pid, `task/${id}/children`).split(' ').filter(Boolean).map(Number);
 }
 
 function statusOf(pid: number): { state: string; parent: number; session: number } | undefined {

@@ -1,16 +1,21 @@
 // The code of one attempt, and what happens when it leaves an error unhandled or calls `process.exit`.
 //
-// The attempt fails, but only after its handler has ended, because its retry must not run beside it.
+// The attempt fails, but only after its handler and its other work have ended, because its retry must not run
+// beside them.
 import type { RetryRules } from '../task.js';
-import { setImmediate } from '../timers.js';
+import { setImmediate, setTimeout } from '../timers.js';
 import type { Attempt } from './attempt.js';
-import { currentOwner, type Capture, type Owner } from './capture.js';
+import type { Capture, Owner } from './capture.js';
 import { Children } from './children.js';
-import { opaque } from './references.js';
+import { now } from './clock.js';
 import { describeThrown } from './thrown.js';
+import { KILL_GRACE, STOP_GRACE } from './timings.js';
 import { whenUnreachable } from './unreachable.js';
 
 const ORIGINS = { unhandledRejection: 'unhandled rejection', uncaughtException: 'uncaught exception' };
+
+/** How often `stopWork` checks its deadline and the threads, in milliseconds. */
+const POLL_INTERVAL = 100;
 
 /** Handlers that have returned in this iteration of the event loop. */
 let returned: (() => void)[] = [];
@@ -20,13 +25,14 @@ export class Scope implements Owner {
   failure: Error | undefined;
   exit: Error | undefined;
   awaitedTasks = 0;
-  /** The handler and its middleware. A subprocess that they refer to may be used by later attempts. */
-  roots: object[] = [];
   #children: Children | undefined;
-  #isStoppingStep = false;
+  /** The unsettled promises of `hold`. The references are weak, so that one that can never settle is found. */
+  #held: Set<WeakRef<Promise<unknown>>> | undefined;
+  #onRelease: (() => void) | undefined;
+  #isStoppingWork = false;
   #isEnded = false;
   #hasReturned = false;
-  /** The handler's promise, which is released when the attempt fails or is stopped. */
+  /** The handler's promise, until it settles or the attempt fails or is stopped. */
   #pending: Promise<unknown> | undefined;
   #reject: ((error: unknown) => void) | undefined;
 
@@ -44,36 +50,68 @@ export class Scope implements Owner {
   }
 
   get children(): Children {
-    opaque.add(this.attempt);
     return (this.#children ??= new Children({
-      isOwnCode: () => currentOwner() === this,
-      isStopping: () => this.#isStoppingStep || Boolean(this.attempt.halt || this.failure),
+      isStopping: () => this.#isStoppingWork || Boolean(this.attempt.halt || this.failure),
       notify: (line) => this.notify(`${this.attempt.describe()}: ${line}`),
     }));
   }
 
-  /** Ends the attempt's subprocesses and threads if its signal was aborted. See `Children.stop`. */
-  stopChildren(isOverdue: () => boolean, onKill?: () => void): Promise<void> | undefined {
-    return this.attempt.halt || this.failure
-      ? this.#children?.stop(this.roots, isOverdue, onKill)
-      : undefined;
+  /** Whether the attempt has started a subprocess or thread. */
+  get hasChildren(): boolean {
+    return this.#children !== undefined;
   }
 
-  /** Aborts a durable step that has timed out, and ends the attempt's subprocesses and threads. */
-  async stopStep(step: { abort(): void; ended(): Promise<void>; isOverdue(): boolean }): Promise<void> {
-    this.#isStoppingStep = true;
-    step.abort();
-    await this.#children?.stop(this.roots, step.isOverdue);
-    await step.ended();
-    // The body may have started others in the meantime.
-    await this.#children?.stop(this.roots, step.isOverdue);
+  /** Whether work is running that only the end of the process can stop. */
+  get isBusy(): boolean {
+    return Boolean(this.#held?.size || this.#children?.hasBlockedThread);
+  }
+
+  /** Counts the scope as busy until `work` settles, even if nothing awaits it any more. Returns `work`. */
+  hold<Result>(work: Promise<Result>): Promise<Result> {
+    const held = new WeakRef(work);
+    const release = () => this.#release(held);
+    (this.#held ??= new Set()).add(held);
+    work.then(release, release);
+    return work;
+  }
+
+  #release(held: WeakRef<Promise<unknown>>): void {
+    this.#held?.delete(held);
+    this.#onRelease?.();
+  }
+
+  /** Releases this promise if no code is left that could settle it. */
+  #watch(held: WeakRef<Promise<unknown>>): void {
+    const [work, found] = [held.deref(), () => this.#release(held)];
+    if (work) whenUnreachable(work, { found, isObsolete: () => !this.#held?.has(held), release() {} });
+    else found();
+  }
+
+  /**
+   * Ends the subprocesses and threads, with SIGKILL once `isOverdue` is true. It then waits until the scope is no
+   * longer busy, or until `givesUp` is true.
+   */
+  async stopWork(isOverdue: () => boolean, givesUp = () => false): Promise<void> {
+    this.#isStoppingWork = true;
+    this.#held?.forEach((it) => this.#watch(it));
+    for (let hasGivenUp = false; ; hasGivenUp = this.isBusy) {
+      // This is repeated after each wait, because the work may have started others in the meantime.
+      await this.#children?.stop(isOverdue);
+      if (!this.isBusy || hasGivenUp) break;
+      while (this.isBusy && !givesUp())
+        await new Promise<void>((resolve) => setTimeout((this.#onRelease = resolve), POLL_INTERVAL));
+    }
     this.#children?.forgetSignalled();
-    this.#isStoppingStep = false;
+    this.#isStoppingWork = false;
   }
 
-  /** Returns whether it has killed a shared subprocess or thread, which the handler may be waiting for. */
-  killShared(): boolean {
-    return !this.#isEnded && Boolean(this.#children?.killShared());
+  /** Stops the work of a durable step that has failed or timed out. It may still be busy after the grace period. */
+  stopStep(abort?: () => void): Promise<void> {
+    const end = now() + STOP_GRACE;
+    const isPast = (time: number) => () => this.attempt.signal.aborted || now() >= time;
+    this.#isStoppingWork = true;
+    abort?.();
+    return this.stopWork(isPast(end - KILL_GRACE), isPast(end));
   }
 
   /** Calls `work` as code of this attempt. */
@@ -93,10 +131,13 @@ export class Scope implements Owner {
       if (this.failure || this.attempt.halt) this.abandonIfUnreachable();
       pending.then(
         (value) => {
-          this.#hasReturned = true;
+          [this.#hasReturned, this.#pending] = [true, undefined];
           afterRejections(() => (this.failure ? reject(this.failure) : resolve(value)));
         },
-        (error) => reject(this.#reason(error, rules)),
+        (error) => {
+          this.#pending = undefined;
+          reject(this.#reason(error, rules));
+        },
       );
     });
   }
@@ -113,7 +154,14 @@ export class Scope implements Owner {
   /** Later output and errors no longer affect the attempt. */
   end(): void {
     this.#isEnded = true;
-    this.#pending = this.#reject = undefined;
+    this.#reject = undefined;
+    this.#dropHandler();
+  }
+
+  /** Middleware can end an attempt whose handler still runs. A durable function never settles after a halt. */
+  #dropHandler(): void {
+    if (this.#pending && !this.attempt.assignment.journal) void this.hold(this.#pending);
+    this.#pending = undefined;
   }
 
   print(text: string): void {
@@ -142,7 +190,7 @@ export class Scope implements Owner {
       const isRecycling = Number(code ?? process.exitCode ?? 0) === 0;
       const effect = isRecycling
         ? 'the worker finishes its running attempts and exits; to keep it running, remove that call'
-        : 'the worker continues; to end it, exit with status 0, or set the worker option catchUnhandled: true to exit without draining';
+        : 'the worker continues; to end it, exit with status 0';
       const message = `after the end of ${this.attempt.describe()}, its code called ${call}; ${effect}`;
       if (this.exit?.message !== message) this.notify(message);
       if (isRecycling) this.drainAndExit();
@@ -175,7 +223,7 @@ export class Scope implements Owner {
         if (this.failure?.cause) this.failure.cause = describeThrown(this.failure.cause).details;
       },
     });
-    this.#pending = undefined;
+    this.#dropHandler();
   }
 }
 

@@ -15,7 +15,7 @@ const DEATH_MAX = 10_000;
 const worker = process.ppid;
 const session = sessionOf(worker);
 /** The environment variable that marks the worker's subprocesses. */
-const marker = `${process.argv[2]}=`;
+const markers = [`${process.argv[2]}=`];
 let until = Infinity;
 let timer: NodeJS.Timeout | undefined;
 let heir: Heir | undefined;
@@ -62,9 +62,9 @@ function look(): void {
     // PID 1 ignores SIGKILL. Its watchdog thread ends it, but cannot run while the process is suspended.
     if (worker === 1) return void signal(worker, 'SIGCONT');
     // Subprocesses with an environment of their own can be found only while the worker is their ancestor.
-    const family = findProcesses({ session, marker, roots: [worker] });
+    const family = findProcesses({ session, markers, roots: [worker] });
     signal(worker, 'SIGKILL');
-    killProcesses({ session, marker, roots: family });
+    killProcesses({ session, markers, roots: family });
   });
 }
 
@@ -75,7 +75,7 @@ async function bury(): Promise<void> {
   // A child whose parent has died has another one.
   while (process.ppid === worker && !isSettled && now() < patience) await sleep(5);
   if (process.ppid !== worker && !isSettled && heir) {
-    if (until < Infinity) killProcesses({ session, marker, roots: [] });
+    if (until < Infinity) killProcesses({ session, markers, roots: [] });
     const { speak } = await import('./heir.js');
     await speak(heir, reports);
   }

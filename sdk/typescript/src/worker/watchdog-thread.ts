@@ -34,7 +34,7 @@ function isOverdue(): boolean {
   return until > 0 && now() >= until;
 }
 
-// A runtime that cannot compile the trap fails here, so that the worker can warn at its start.
+// A runtime that cannot compile the trap fails here, so that the worker refuses to start.
 withTrap(() => {});
 parentPort?.postMessage('ready');
 while (!isOverdue()) Atomics.wait(neverNotified, 0, 0, CHECK_INTERVAL);

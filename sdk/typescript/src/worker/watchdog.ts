@@ -8,11 +8,14 @@ import { setTimeout } from '../timers.js';
 import type { Draft } from '../wire/message.js';
 import { AttemptReport } from '../wire/schema.js';
 import { MARKER } from './children.js';
+import { now } from './clock.js';
 import type * as Programs from './generated/programs.js';
 import type { Heir } from './heir.js';
 
 /** How long a last word may take before the process ends without it. */
 const LAST_WORD_MAX = 200;
+/** `process.exit` waits for threads that are blocked in native code, so the watchdog limits it to this. */
+const EXIT_MAX = 2_000;
 
 /** One line of the pipe between the two. */
 export interface Word {
@@ -35,14 +38,11 @@ export class Watchdog {
   readonly #deadline = new BigInt64Array(new SharedArrayBuffer(8));
   #thread: Thread | undefined;
 
-  constructor(
-    readonly heir: Heir,
-    readonly notify: (line: string) => void,
-  ) {}
+  constructor(readonly heir: Heir) {}
 
   /** Resolves when it watches. */
   async start(): Promise<void> {
-    process.env[MARKER] = '0';
+    process.env[MARKER] ??= '0';
     await Promise.all([this.#startProcess(), process.pid === 1 && this.#startThread()]);
   }
 
@@ -53,9 +53,10 @@ export class Watchdog {
       await once(this.#thread, 'message');
       this.#thread.unref();
     } catch (error) {
-      this.notify(
-        `cannot start the watchdog thread (${String(error)}), so a blocked handler can outlive its lease; ` +
-          'run the worker under an init program such as tini instead of as PID 1',
+      throw new Error(
+        `cannot start the watchdog thread (${String(error)}), without which a blocked handler could outlive ` +
+          'its lease; run the worker under an init program such as tini instead of as PID 1',
+        { cause: error },
       );
     }
   }
@@ -100,6 +101,7 @@ export class Watchdog {
       for (const report of reports) this.#say({ report: AttemptReport.encode(report).toString('base64') });
       this.#say({}, resolve);
     });
+    this.guard(Math.min(this.#until ?? Infinity, now() + EXIT_MAX));
   }
 
   /** The worker has ended, and leaves nothing behind. */

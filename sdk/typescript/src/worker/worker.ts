@@ -17,14 +17,12 @@ import { AttemptContext, type Attempt } from './attempt.js';
 import { Attempts, type Arrival } from './attempts.js';
 import { Capture, exitProcess } from './capture.js';
 import { now } from './clock.js';
-import { invoke } from './invoke.js';
+import { invoke, type Ending } from './invoke.js';
 import { Link, type Speaker } from './link.js';
 import { settingsOf, type Settings, type WorkerOptions } from './options.js';
-import { opaque } from './references.js';
 import { Replay } from './durable/replay.js';
 import { Scope } from './scope.js';
 import { StallDetector } from './stall.js';
-import { strayReporter } from './strays.js';
 import {
   FAREWELL_WAIT,
   KILL_GRACE,
@@ -44,6 +42,8 @@ const STUCK = 70;
 
 /** After a signal and the last task the process has this long for what else it does. */
 const EXIT_WAIT = 10_000;
+/** How often a worker that must exit checks whether its other attempts have ended, in milliseconds. */
+const EXIT_POLL = 50;
 
 /** The outcomes that are logged, with their wording. */
 const FAILURES: Partial<Record<AttemptOutcome, string>> = {
@@ -87,7 +87,6 @@ export class Worker {
   readonly #middleware: readonly Middleware[];
   readonly #capture: Capture;
   readonly #stalls: StallDetector;
-  readonly #reportStrays: () => void;
   /** Fetches large values for hooks. It connects at its first request. */
   readonly #calls: Calls;
   readonly #outbox: Outbox | undefined;
@@ -110,7 +109,6 @@ export class Worker {
   }
 
   constructor(options: WorkerOptions) {
-    opaque.add(this);
     const cluster = clusterOf(options);
     this.#settings = settingsOf(options);
     this.#calls = new Calls(cluster, new Blobs(options.store, 'worker'));
@@ -122,9 +120,8 @@ export class Worker {
       throw new TypeError('two entries in `tasks` have the same type; give each a unique type');
     const { name, slots, leaseMs, notify } = this.#settings;
     this.#stalls = new StallDetector(slots, notify);
-    this.#reportStrays = strayReporter(notify);
     this.#attempts = new Attempts(slots, fenceOf(leaseMs));
-    this.#watchdog = new Watchdog({ name, instance: this.#instance, leaseMs, cluster }, notify);
+    this.#watchdog = new Watchdog({ name, instance: this.#instance, leaseMs, cluster });
     const speaker: Speaker = {
       hello: () => this.#hello(),
       welcomed: (welcome, sent) => this.#welcomed(welcome, sent),
@@ -163,7 +160,7 @@ export class Worker {
     workers.add(this);
     this.#capture.open();
     // Otherwise `import { exit } from 'node:process'` would keep the function that the capture has wrapped.
-    if (this.#capture.errors === 'all') syncBuiltinESMExports();
+    if (this.#capture.errors) syncBuiltinESMExports();
     const relay = this.#outbox && new Relay(relaySettingsOf(this.#outbox), this.#settings.notify);
     try {
       await this.#watchdog.start();
@@ -259,17 +256,18 @@ export class Worker {
   }
 
   #refusalOf(assignment: AttemptAssignment): Arrival['refusal'] {
-    if (this.#drain || this.#isPerishing) return { outcome: 'interrupted', why: 'the worker is shutting down' };
+    if (this.#drain || this.#isPerishing)
+      return { outcome: 'interrupted', why: 'the worker is shutting down' };
     if (!assignment.followsUnknownOutcome || !this.#isAtMostOnce(assignment)) return undefined;
     const why =
-      `outcome_unknown: ${assignment.kind} is declared at-most-once, and an earlier attempt may have run; ` +
+      `outcome_unknown: ${assignment.kind} is at-most-once, and an earlier attempt may have run; ` +
       'check its effect before you retry the task';
     this.#settings.notify(`task ${assignment.taskId} failed: ${why}`);
     return { outcome: 'failed', why };
   }
 
-  #isAtMostOnce({ kind }: AttemptAssignment): boolean {
-    return this.#tasks.get(kind)?.policies?.delivery === 'at_most_once';
+  #isAtMostOnce({ kind, atMostOnce }: AttemptAssignment): boolean {
+    return atMostOnce || this.#tasks.get(kind)?.policies?.delivery === 'at_most_once';
   }
 
   async #start(attempt: Attempt): Promise<void> {
@@ -289,13 +287,8 @@ export class Worker {
     const replay = attempt.assignment.journal ? new Replay(task, scope, this.#writes, blobs) : undefined;
     const invoked = await invoke(task, context, scope, this.#middleware, () => this.#calls, blobs, replay);
     const ending = replay?.ending ?? invoked;
-    const returnedAt = now();
-    attempt.returned(returnedAt);
-    // The subprocesses must be dead before the attempt's deadline, which would end this process.
-    const killAt = () => Math.min(returnedAt + STOP_GRACE, attempt.due(this.#attempts.fence)) - KILL_GRACE;
-    const stopping = scope.stopChildren(() => now() >= killAt());
-    if (stopping) await stopping;
-    if ((attempt.halt || scope.failure) && this.#capture.errors === 'all') this.#reportStrays();
+    attempt.returned(now());
+    if (scope.hasChildren || scope.isBusy) await this.#stopWork(scope, ending);
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
@@ -308,6 +301,19 @@ export class Worker {
         `${attempt.describe()} ${failure}: ${error}${ending.stack ? `\n${ending.stack}` : ''}`,
       );
     }
+  }
+
+  /** Ends the work that a handler has left behind, unless the attempt has succeeded or only asks to continue later. */
+  async #stopWork(scope: Scope, ending: Ending): Promise<void> {
+    const { attempt } = scope;
+    const hasFailed = attempt.halt || scope.failure || ending.error !== undefined;
+    const continues = ending.againAfter !== undefined || ending.awaits;
+    if (!hasFailed && !(continues && scope.isBusy)) return;
+    const end = now() + STOP_GRACE;
+    attempt.awaitWork(ending, end);
+    if (scope.isBusy) attempt.abort('unhandled error');
+    // The subprocesses must be dead before the attempt's deadline, which would end this process.
+    await scope.stopWork(() => now() >= Math.min(end, attempt.due(this.#attempts.fence)) - KILL_GRACE);
   }
 
   /** Somebody reads an attempt's log from an offset on, or nobody any more. */
@@ -394,7 +400,7 @@ export class Worker {
 
   /** Ends the worker once nothing runs and everything is acknowledged, or that takes too long. */
   #leave(drain: Drain): void {
-    if (this.#attempts.running.size === 0) {
+    if (this.#attempts.running.size === 0 && !this.#isPerishing) {
       drain.farewell ??= now() + FAREWELL_WAIT;
       if (this.#link.uplink.isFull) drain.farewell = now() + FAREWELL_WAIT;
       const isOwing = this.#attempts.results > 0 || (!drain.isHeard && this.#link.isJoined);
@@ -413,7 +419,8 @@ export class Worker {
       this.#lookAt = Infinity;
       this.#look();
       this.#guard();
-      if (this.#attempts.running.size > 0) this.#lookBy(this.#attempts.due());
+      // An overdue attempt stays due.
+      if (this.#attempts.running.size > 0) this.#lookBy(this.#isPerishing ? Infinity : this.#attempts.due());
       if (this.#drain) this.#leave(this.#drain);
     };
     this.#timer = setTimeout(look, Math.max(0, at - now()));
@@ -440,34 +447,61 @@ export class Worker {
     this.#isPerishing = true;
     const stillOverdue = () =>
       overdue.filter((it) => this.#attempts.running.has(it.token) && it.expire(now(), this.#attempts.fence));
-    const settle = async () => {
-      for (const end = now() + KILL_GRACE; stillOverdue().length > 0 && now() < end;) await sleep(10);
-    };
     // A handler that awaits one of its subprocesses or threads ends when that is killed.
-    const stopping = overdue.flatMap(
-      (attempt) =>
-        attempt.scope?.stopChildren(
-          () => true,
-          () => attempt.allowCleanup(now()),
-        ) ?? [],
-    );
-    if (stopping.length > 0) await Promise.all(stopping).then(settle);
-    const freed = stillOverdue().filter(({ scope }) => scope?.killShared());
-    for (const attempt of freed) attempt.allowCleanup(now());
-    if (freed.length > 0) await settle();
+    const stopping = overdue.flatMap((attempt) => killChildren(attempt) ?? []);
+    if (stopping.length > 0) {
+      await Promise.all(stopping);
+      for (const end = now() + KILL_GRACE; stillOverdue().length > 0 && now() < end;) await sleep(10);
+    }
     // On a busy machine, the grace period can pass before a handler that cannot resume has been detected.
     await sweepNow();
     const dead = stillOverdue();
     this.#isPerishing = dead.length > 0;
     if (!this.#isPerishing) return;
     const names = dead.map(
-      ({ assignment, halt }) => `${assignment.kind} of task ${assignment.taskId} (${halt})`,
+      ({ assignment, halt }) => `${assignment.kind} of task ${assignment.taskId} (${halt ?? 'left running'})`,
     );
     this.#settings.notify(
       `handlers did not stop after their signal was aborted: ${names.join(', ')}. The worker process is ` +
-        'exiting because there is no other way to stop them; pass context.signal to every call that they await',
+        'exiting because there is no other way to stop them; pass the signal of the context or step to every ' +
+        'call that they await',
     );
+    await this.#releaseOthers(new Set(dead));
     await this.#watchdog.bequeath(this.#attempts.exitReports());
     exitProcess(STUCK);
   }
+
+  /**
+   * Before the process exits, lets at-most-once attempts finish, because they cannot be requeued, and then stops the
+   * others. It reports them itself, because the watchdog of a container's main process dies with it.
+   */
+  async #releaseOthers(dead: Set<Attempt>): Promise<void> {
+    const attempts = this.#attempts;
+    const waitWhile = async (isWaiting: (live: Attempt[]) => boolean) => {
+      for (; ; await sleep(EXIT_POLL)) {
+        const overdue = attempts.expire(now());
+        for (const attempt of overdue) if (!dead.has(attempt)) void killChildren(attempt);
+        dead = new Set(overdue);
+        // Without a lease, a retry may start at any time.
+        if (overdue.some((it) => it.halt === 'lost' || now() >= it.leaseFrom + attempts.fence.kill)) return;
+        if (!isWaiting([...attempts.running.values()].filter((it) => !dead.has(it)))) return;
+      }
+    };
+    this.#beginDrain(Infinity);
+    await waitWhile((live) => live.some((it) => this.#isAtMostOnce(it.assignment)));
+    const end = now() + STOP_GRACE;
+    attempts.stopAll('interrupted', end);
+    await waitWhile(
+      (live) => now() < end && (live.length > 0 || (attempts.results > 0 && this.#link.isJoined)),
+    );
+  }
+}
+
+/** Kills the subprocesses and threads of an overdue attempt, if it has started any. */
+function killChildren(attempt: Attempt): Promise<void> | undefined {
+  if (!attempt.scope?.hasChildren) return undefined;
+  return attempt.scope.children.stop(
+    () => true,
+    () => attempt.allowCleanup(now()),
+  );
 }

@@ -68,9 +68,10 @@ export class Calls {
     };
     const call: Call<unknown> = new Type((resolve, reject) => {
       const settle = (how: (outcome: unknown) => void) => (outcome: unknown) => {
+        // Also after a halt, so that the body of a step that awaits this call becomes unreachable.
+        if (call instanceof Wait) this.#waits.delete(call);
         if (this.#halts.isClosed) return;
         [this.#isBusy, this.#lastSettled] = [false, call];
-        if (call instanceof Wait) this.#waits.delete(call);
         how(outcome);
       };
       perform().then(settle(resolve), settle(reject));

@@ -19,7 +19,7 @@ const RETRY_DELAY_MAX = 300_000;
 type Body = (step: StepContext) => unknown;
 
 export async function step(engine: Engine, given: string, body: Body, extra: unknown): Promise<unknown> {
-  const { task, calls, halts, reader, writer, warn } = engine;
+  const { task, scope, calls, halts, reader, writer, warn } = engine;
   const call = reader.name(given, 'step');
   const name = call.full;
   const place = placeOf(task, 'steps', given);
@@ -79,7 +79,10 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
       entry = await afterFailure(engine, name, ended.error, ++failures, options);
       halts.checkOpen();
     }
-    if (entry) return read(await writer.write(identity ? { ...entry, ...identity } : entry), place);
+    entry &&= await writer.write(identity ? { ...entry, ...identity } : entry);
+    // The try is recorded, but the next call must wait. The worker reports the attempt once the body has ended.
+    if (scope.isBusy) throw halts.interrupt(`the step \`${name}\` is still running`, { againAfter: 0 });
+    if (entry) return read(entry, place);
   }
 }
 
@@ -110,8 +113,9 @@ async function runBody(
   const { taskId, run, journal, scheduledForUs } = assignment;
   const keyRun = engine.reader.keptKeyRun(call.full, fingerprint) ?? (journal?.keyRun || run);
   const idempotencyKey = `${taskId}:${keyRun}:${call.full}@${scheduledForUs}`;
-  if (timeout === undefined) return body({ idempotencyKey, signal });
-  return withTimeout(engine, call, timeout, async (signal) => body({ idempotencyKey, signal }));
+  const start = async (signal: AbortSignal) => body({ idempotencyKey, signal });
+  const held = (signal: AbortSignal) => engine.scope.hold(start(signal));
+  return timeout === undefined ? held(signal) : withTimeout(engine, call, timeout, held);
 }
 
 /** Returns the entry of a failure that is permanent, or nothing if the next try is due. Otherwise it halts. */
@@ -129,6 +133,8 @@ async function afterFailure(
   if (!isFinal && (retries === undefined || againAfter !== undefined))
     throw halts.halt(error, isTimeout ? { output: NOTHING, error: message, errorClass, isFinal } : undefined);
   scope.print(isFinal ? `${details}\n` : `try ${failures} of the step \`${name}\` failed: ${details}\n`);
+  // The next try or a compensation must not run beside a subprocess of this try.
+  if (!isTimeout && scope.hasChildren) await scope.stopStep();
   if (isFinal || failures > retries!) {
     const value = Buffer.from(stepErrorText(message.slice(0, ERROR_MAX), errorClass));
     return { name, kind: 'step', state: 'failed', value, errorClass };

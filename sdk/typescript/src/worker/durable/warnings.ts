@@ -1,6 +1,6 @@
 // Warnings about a durable function that can continue, but may not do what its author means.
 import { isFirst } from '../../warn.js';
-import { outsideAttempts } from '../capture.js';
+import { shared } from '../capture.js';
 import type { Scope } from '../scope.js';
 
 /** `key` names the cause and the call, without the numbers of its uses and iterations. */
@@ -18,6 +18,6 @@ export function logWarnings(scope: Scope): Warn {
     scope.print(`warning: ${message}\n`);
     if (!isFirst('durable', `${scope.attempt.assignment.kind} ${key}`)) return;
     // Otherwise a worker that logs to the console would write the line to the attempt's log again.
-    outsideAttempts(() => scope.notify(`${scope.attempt.describe()}: ${message}`));
+    shared(() => scope.notify(`${scope.attempt.describe()}: ${message}`));
   };
 }
