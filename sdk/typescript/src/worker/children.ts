@@ -107,13 +107,16 @@ export class Children {
    * If it kills something that the handler may be waiting for, it calls `onKill` before that can resume.
    */
   async stop(isOverdue: () => boolean, onKill?: () => void): Promise<void> {
-    this.#kill('SIGTERM');
     // Reading /proc blocks the event loop, so it is left until the direct children have exited.
-    while (!isOverdue() && (this.#running.size > 0 || findProcesses(this.#select([], true)).length > 0)) {
+    const isDone = () => this.#running.size === 0 && findProcesses(this.#select([], true)).length === 0;
+    if (isDone()) return;
+    this.#kill('SIGTERM');
+    while (!isOverdue()) {
       await sleep(POLL_INTERVAL);
+      if (isDone()) return;
     }
     this.#kill('SIGKILL');
-    if (this.#running.size > 0 || this.#signalled.size > 0) onKill?.();
+    onKill?.();
   }
 
   /** Call this after `stop` if the attempt continues, because other processes may get the same ids. */
