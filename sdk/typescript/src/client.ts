@@ -26,6 +26,7 @@ import { checkMiddleware, submit, withRegistered, type Middleware } from './midd
 import { checkOptions, defined, type Known } from './options.js';
 import { pages } from './pages.js';
 import { Queue, queueInfo, type QueueInfo, type WorkerInfo } from './queues.js';
+import { resultOf, resultTextOf } from './results.js';
 import { declareSchedule } from './schedules.js';
 import { checkWhen, type When } from './spec.js';
 import { reviewSubmit, watchRefusals } from './submit-warnings.js';
@@ -35,16 +36,7 @@ import { performance } from './timers.js';
 import { millis, optional, type Duration, type Moment } from './times.js';
 import { update, type UpdateOptions } from './update.js';
 import { encode } from './values.js';
-import {
-  executionInfo,
-  progressInfo,
-  resultOf,
-  runInfo,
-  stepInfo,
-  taskInfo,
-  textOf,
-  warnIfAltered,
-} from './views.js';
+import { executionInfo, progressInfo, runInfo, stepInfo, taskInfo } from './views.js';
 import type { Execution, Progress, RunInfo, StepInfo, TaskInfo } from './views.js';
 import { QueueService, TaskService as service, WorkerAdminService } from './wire/schema.js';
 import type { Run as StoredRun, Task as StoredTask } from './wire/schema.js';
@@ -234,7 +226,7 @@ export class Client {
       if (!pushed) return this.result<Output>(id, options);
       const [began, limit] = [performance.now(), timeout === undefined ? Infinity : millis(timeout)];
       const output = await waitingForTask(pushed.take(limit, signal));
-      if (output) return resultOf(await this.#calls.blobs.load(output, signal), nameOf(type)) as Output;
+      if (output) return resultOf(await this.#calls.blobs.load(output, signal), { id, type: nameOf(type) }) as Output;
       const left = Math.max(0, Math.ceil(began + limit - performance.now()));
       return this.result<Output>(id, timeout === undefined ? options : { signal, timeout: left });
     });
@@ -271,15 +263,14 @@ export class Client {
   async result<Output = unknown>(id: string, options: ResultOptions = {}): Promise<Output> {
     checkOptions('result', options, RESULT);
     const { output, type } = await this.#output(id, options);
-    return resultOf(output, type) as Output;
+    return resultOf(output, { id, type }) as Output;
   }
 
   /** Like `result`, but returns text, such as a command's `1.10`. A JSON string is returned as its content. */
   async resultText(id: string, options: ResultOptions = {}): Promise<string> {
     checkOptions('resultText', options, RESULT);
     const { output, type } = await this.#output(id, options);
-    warnIfAltered(output, type);
-    return textOf(output);
+    return resultTextOf(output, { id, type });
   }
 
   async #output(id: string, options: ResultOptions): Promise<{ output: Uint8Array; type: string }> {
@@ -486,8 +477,8 @@ export class Client {
   /** What one attempt returned. */
   async output(execution: number, options?: CallOptions): Promise<unknown> {
     checkOptions('output', options, CALL);
-    const { output } = await this.#calls.ask(service.getExecution, { id: execution }, options);
-    return resultOf(await this.#calls.blobs.load(output, options?.signal));
+    const { output, taskId } = await this.#calls.ask(service.getExecution, { id: execution }, options);
+    return resultOf(await this.#calls.blobs.load(output, options?.signal), { id: taskId });
   }
 
   /** What an attempt has written, piece by piece; with `follow` until it ends. */

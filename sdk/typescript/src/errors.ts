@@ -5,7 +5,7 @@ import { CODES, type CallError } from './grpc.js';
 import { millis, type Duration } from './times.js';
 import { Error as Refusal, Status } from './wire/schema.js';
 
-/** Why the cluster refused, or why it could not be asked. `UNREACHABLE` is the SDK's own word. */
+/** Why the cluster refused, or why it could not be asked. `UNREACHABLE` and `RESULT_INEXACT` are the SDK's own. */
 export type Reason =
   | 'FIELD_INVALID'
   | 'CRON_INVALID'
@@ -36,6 +36,7 @@ export type Reason =
   | 'UNAUTHENTICATED'
   | 'FORBIDDEN'
   | 'INTERNAL'
+  | 'RESULT_INEXACT'
   | 'UNREACHABLE';
 
 /** The advice for a value that exceeds a limit of the cluster. */

@@ -1,9 +1,9 @@
 // Reads the result of a workflow, which is made of the results of its final steps.
 import type { CallOptions, Calls } from './calls.js';
 import { DTaskError } from './errors.js';
+import { resultOf } from './results.js';
 import { ignore } from './schedules.js';
 import { sleep } from './timers.js';
-import { resultOf } from './views.js';
 import { TaskService as service, type Step, type StepState } from './wire/schema.js';
 
 /** A result that is in neither memory nor history may be on its way between the two. */
@@ -25,7 +25,8 @@ export async function workflowResult(
       if (row.status !== 'succeeded') return [row.name, undefined] as const;
       const stored = await outputOf(workflow.id, () => succeeded(calls, row, options));
       const output = await calls.blobs.load(stored, options.signal);
-      return [row.name, resultOf(output, workflow.steps.find((it) => it.name === row.name)?.type)] as const;
+      const type = workflow.steps.find((it) => it.name === row.name)?.type;
+      return [row.name, resultOf(output, { id: row.taskId || workflow.id, type })] as const;
     }),
   );
   return results.length === 1 ? results[0]![1] : Object.fromEntries(results);

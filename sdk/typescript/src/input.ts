@@ -3,7 +3,7 @@ import type { StandardSchemaV1 as Schema } from '@standard-schema/spec';
 import { changesOf, differencesOf } from './changes.js';
 import { DTaskError } from './errors.js';
 import { partAt, pathText, withPart, type Path } from './paths.js';
-import { mayChange, parse, report, reportRounded, type Parsed, type Place } from './values.js';
+import { mayChange, parse, refuseChanges, type Parsed, type Place } from './values.js';
 import { drive, settled, type Steps } from './waiting.js';
 
 /** The form in which JSON.stringify writes a Date. */
@@ -23,16 +23,12 @@ export function checkSchema(type: string, schema: Schema | undefined): void {
 export async function parseInput(place: Place, schema: Schema, json: Parsed): Promise<unknown> {
   const result = await drive(validateJson(schema, json));
   if (result.issues) throw mismatch(place, result.issues, '');
-  reportRounded(
-    json.integers.filter(({ path }) => typeof partAt(json.value, path) === 'number'),
-    place,
-  );
   return result.value;
 }
 
 /**
  * Returns the error with which a worker would refuse `payload`, the JSON form of `input`, if there is one.
- * Otherwise it reports the parts of the input that JSON changes and the schema does not restore.
+ * Otherwise it throws `ValueRefused` if JSON changes a part of the input that the schema does not restore.
  */
 export async function checkInput(...given: Parameters<typeof inputCheck>): Promise<DTaskError | undefined> {
   return drive(inputCheck(...given));
@@ -45,8 +41,8 @@ export function* inputCheck(
   input: unknown,
   payload: Uint8Array,
 ): Steps<DTaskError | undefined> {
-  const mayDiffer = mayChange(input, place);
-  if (!schema) return void (mayDiffer && report(changesOf(input), input, place));
+  const mayDiffer = mayChange(input);
+  if (!schema) return void (mayDiffer && refuseChanges(changesOf(input), input, place));
   const arrived = yield* validateJson(schema, parse(payload));
   if (arrived.issues) {
     const original = yield* settled(schema['~standard'].validate(input));
@@ -61,7 +57,7 @@ export function* inputCheck(
   }
   const changes =
     original && !original.issues ? differencesOf(input, original.value, arrived.value) : changesOf(input);
-  return void report(changes, input, place);
+  return void refuseChanges(changes, input, place);
 }
 
 /** JSON has no Date and no bigint, so they are restored in `json` wherever the schema asks for them. */

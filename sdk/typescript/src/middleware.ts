@@ -19,7 +19,7 @@ export interface Submission {
   options: SubmitOptions & { tags: Record<string, string> };
 }
 
-/** What `submit` or `submitMany` resolves to. */
+/** A handle, or the outcome of each task of a batch. A batch with a refusal rejects after all middleware. */
 export type SubmitResult = Submitted | (Submitted | DTaskError)[];
 
 /** Each method must call `next` to continue, and return its result or a replacement. */
@@ -27,9 +27,8 @@ export interface Middleware {
   /** Wraps each submit of a task, a batch or a workflow. It does not wrap `schedule`. */
   submit?(submission: Submission, next: () => Promise<SubmitResult>): Promise<SubmitResult>;
   /**
-   * Wraps each attempt. `next` resolves to the handler's return value or rejects with its error. For a result
-   * that cannot be written, it rejects with `ValueRefused`, whose `value` you can convert and return. When a
-   * durable function suspends, it rejects with `Again`.
+   * Wraps each attempt. `next` resolves to the handler's return value, which you can convert before it is
+   * written, or rejects with its error. When a durable function suspends, it rejects with `Again`.
    */
   execute?(context: Context, next: () => Promise<unknown>): unknown;
 }
@@ -61,24 +60,17 @@ export function withRegistered(own: readonly Middleware[]): readonly Middleware[
   return registered.length === 0 ? own : [...registered, ...own];
 }
 
-/** Calls `handler` through the `execute` methods of `list`. `check` sees each new result of a `next`. */
+/** Calls `handler` through the `execute` methods of `list`. */
 export function execute(
   list: readonly Middleware[],
   context: Context,
   handler: () => Promise<unknown>,
-  check: (result: unknown) => void,
 ): unknown {
   if (list.length === 0) return handler();
-  let checked: unknown;
   const from = async (index: number): Promise<unknown> => {
     const layer = list[index];
     if (!layer) return handler();
-    if (!layer.execute) return from(index + 1);
-    return layer.execute(context, async () => {
-      const result = await from(index + 1);
-      if (result === undefined || result !== checked) check(result);
-      return (checked = result);
-    });
+    return layer.execute ? layer.execute(context, () => from(index + 1)) : from(index + 1);
   };
   return from(0);
 }

@@ -3,8 +3,8 @@ import type { Blobs } from './blobs/blobs.js';
 import { StoreError } from './blobs/store.js';
 import type { CallOptions, Calls } from './calls.js';
 import { splitError } from './error-class.js';
+import { isInexact, resultOf, valueOf } from './results.js';
 import { roleOf } from './roles.js';
-import { resultOf, valueOf } from './views.js';
 import { TaskService as service, type AttemptAssignment } from './wire/schema.js';
 
 /** How a run ended. `Input` and `Output` are the JSON forms of the task's input and result. */
@@ -32,7 +32,7 @@ export interface Outcome<Input = unknown, Output = unknown> {
   tags: Record<string, string>;
   /** The task's input. If it was too large for the hook's payload and cannot be fetched, reading it throws. */
   readonly input: Input;
-  /** The task's result, or `undefined` unless it succeeded. Reading it can throw in the same case. */
+  /** The task's result, or `undefined` unless it succeeded. Reading it throws in the same case, or if it is inexact. */
   readonly result: Output | undefined;
 }
 
@@ -75,13 +75,13 @@ export async function outcomeOf(
   const define = async (name: string, text: string | null, fetch: () => Promise<Uint8Array>) => {
     try {
       const bytes = await blobs.load(text === null ? await fetch() : Buffer.from(text), options.signal);
-      const value = name === 'result' ? resultOf(bytes, type) : valueOf(bytes, { type, name });
+      const value = name === 'result' ? resultOf(bytes, { id: taskId, type }) : valueOf(bytes);
       Object.assign(outcome, { [name]: value });
     } catch (cause) {
       // A hook that does not need the value must still run.
       const message = `the ${name} of task ${taskId} is not in the hook's payload, and cannot be fetched`;
       const get = () => {
-        if (cause instanceof StoreError) throw cause;
+        if (cause instanceof StoreError || isInexact(cause)) throw cause;
         throw new Error(`${message}: ${(cause as Error).message}`, { cause });
       };
       Object.defineProperty(outcome, name, { get });

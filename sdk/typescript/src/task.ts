@@ -78,7 +78,7 @@ export interface Upstream {
   error?: string;
   /** See `TaskFailed.errorClass`. */
   errorClass?: string;
-  /** What it returned. Throws `Fail` when that was too large to be handed on: `client.output` reads it then. */
+  /** What it returned. Throws if that is inexact, or was too large to be handed on: `client.output` reads it then. */
   readonly value: unknown;
   /**
    * Like `value`, but for a workflow it is the result that `client.lastResult` returns, not the status of each

@@ -5,9 +5,9 @@ import { splitError } from './error-class.js';
 import { Fail } from './errors.js';
 import { workflowResult, type StepRow } from './final-steps.js';
 import { checkOptions } from './options.js';
-import { partAt, pathText } from './paths.js';
+import { partAt } from './paths.js';
+import { resultOf } from './results.js';
 import type { Upstream } from './task.js';
-import { resultOf } from './views.js';
 import { TaskService as service } from './wire/schema.js';
 
 /** An upstream as an assignment has it. `output` is missing if it is too large. */
@@ -17,20 +17,20 @@ export function passedIn(bytes: Uint8Array): [name: string, passed: Passed][] {
   return bytes.length > 0 ? Object.entries(JSON.parse(Buffer.from(bytes).toString())) : [];
 }
 
-/** Reads the upstreams of an assignment for a task of this type. `loaded` has their results from the store. */
+/** Reads the upstreams of an assignment. `loaded` has their results from the store. */
 export function upstreamsOf(
   bytes: Uint8Array,
-  type: string,
+  _: string,
   loaded?: Map<string, Uint8Array>,
 ): Record<string, Upstream> {
   return Object.fromEntries(
-    passedIn(bytes).map(([name, it]) => [name, upstream(name, it, type, loaded?.get(name))]),
+    passedIn(bytes).map(([name, it]) => [name, upstream(name, it, loaded?.get(name))]),
   );
 }
 
-function upstream(name: string, passed: Passed, type: string, loaded: Uint8Array | undefined): Upstream {
+function upstream(name: string, passed: Passed, loaded: Uint8Array | undefined): Upstream {
   const { status, execution, output, error } = passed;
-  const read = (text: string) => resultOf(loaded ?? Buffer.from(text), type, pathText('upstreams', [name]));
+  const read = (text: string) => resultOf(loaded ?? Buffer.from(text), { id: name });
   const result = async (client: Client, options: CallOptions = {}): Promise<unknown> => {
     if (!(client instanceof Client)) throw new TypeError('result: pass a Client, as in result(new Client())');
     checkOptions('result', options, CALL);

@@ -1,5 +1,5 @@
-// Writes and reads inputs, results and saved data. A value arrives as it was sent, or it is reported: with a
-// warning by default, and with an error if `exactValues` is on. The bytes are always those of `JSON.stringify`.
+// Writes and reads inputs, results and saved data. A value arrives as it was sent, or it is refused, unless
+// `exactValues` is off. The bytes are always those of `JSON.stringify`.
 import { constants } from 'node:buffer';
 import { types } from 'node:util';
 import { checkLoaded } from './blobs/references.js';
@@ -12,13 +12,13 @@ import { pathText, withPart } from './paths.js';
 /** Settings for every client, worker and test of this process. */
 export interface Configuration {
   /**
-   * Whether a value that JSON would change throws `ValueRefused`, and an integer that a number would round is
-   * read as a `bigint`. Default: false, which logs a warning for both.
+   * Whether a value that JSON would change is refused, and an integer that a number would round is read as a
+   * `bigint`. With `false`, values are plain JSON and nothing is checked. Default: true.
    */
   exactValues?: boolean | undefined;
 }
 
-/** Which value this is. A warning is logged once for each type and name. */
+/** Names a value in an error. */
 export interface Place {
   /** The task type, or empty if the caller knows only an id. */
   type: string;
@@ -30,7 +30,7 @@ export interface Place {
   step?: string;
 }
 
-/** A value that JSON cannot write or, with `exactValues`, one that JSON would change. */
+/** A value that JSON cannot write, or would change. */
 export class ValueRefused extends TypeError {
   override readonly name = 'ValueRefused';
   /** The first part that is wrong, such as `input.lines[1].due`. */
@@ -43,7 +43,7 @@ export class ValueRefused extends TypeError {
     this.#value = value;
   }
 
-  /** The whole value, which middleware can convert. It is a getter so that logging the error omits it. */
+  /** The whole value. It is a getter so that logging the error omits it. */
   get value(): unknown {
     return this.#value;
   }
@@ -52,13 +52,8 @@ export class ValueRefused extends TypeError {
 brand({ ValueRefused });
 
 const CONFIGURATION: Known<Configuration> = { exactValues: true };
-/** Task types may be generated, so only this many warnings are remembered. The oldest is forgotten first. */
-const WARNED_MAX = 1_000;
-/** A warning names this many rounded integers. */
-const NAMED_MAX = 5;
 
-let isExact = false;
-const warned = new Set<string>();
+let isExact = true;
 
 /** Changes settings of this process. Call it in the module that defines your tasks. */
 export function configure(configuration: Configuration): void {
@@ -74,20 +69,14 @@ export function hasExactValues(): boolean {
   return isExact;
 }
 
-/** Writes a value and reports the parts that JSON changes. */
+/** Writes a value, or throws `ValueRefused`. */
 export function encode(value: unknown, place: Place): Buffer {
   const bytes = serialize(value, place);
-  if (mayChange(value, place)) report(changesOf(value), value, place);
+  if (mayChange(value)) refuseChanges(changesOf(value), value, place);
   return bytes;
 }
 
-/** Throws if `encode` would, but logs no warning. */
-export function checkEncodable(value: unknown, place: Place): void {
-  if (isExact) encode(value, place);
-  else serialize(value, place);
-}
-
-/** Writes a value as JSON, or `undefined` as no bytes. It leaves changes for the caller to report. */
+/** Writes a value as JSON, or `undefined` as no bytes. It leaves changes for the caller to refuse. */
 export function serialize(value: unknown, place: Place): Buffer {
   try {
     const text: string | undefined = JSON.stringify(value);
@@ -101,23 +90,17 @@ export function serialize(value: unknown, place: Place): Buffer {
 }
 
 /** Whether a value that has been serialized needs a search for changes. */
-export function mayChange(value: unknown, place: Place): boolean {
-  return value !== undefined && !isPlain(value) && (isExact || !warned.has(keyOf(place, CHANGED)));
+export function mayChange(value: unknown): boolean {
+  return isExact && value !== undefined && !isPlain(value);
 }
 
-/** Throws or warns if there are changes. */
-export function report(changes: Change[], value: unknown, place: Place): void {
-  if (changes.length === 0) return;
-  const error = invalid(changes, value, place);
-  if (isExact) throw error;
-  warnOnce(place, CHANGED, `${error.message}. To make this an error, call configure({ exactValues: true })`);
+export function refuseChanges(changes: Change[], value: unknown, place: Place): void {
+  if (changes.length > 0) throw invalid(changes, value, place);
 }
 
-/** Reads a value and reports the integers that are rounded. Throws if the bytes are not JSON. */
-export function decode(bytes: Uint8Array, place: Place): unknown {
-  const { value, integers } = parse(bytes);
-  reportRounded(integers, place);
-  return value;
+/** Reads a value. Throws if the bytes are not JSON. */
+export function decode(bytes: Uint8Array, _?: Place): unknown {
+  return parse(bytes).value;
 }
 
 /** A value that was read, and the large integers that it holds as numbers. */
@@ -126,7 +109,7 @@ export interface Parsed {
   integers: LargeInteger[];
 }
 
-/** Reads JSON, or no bytes as `undefined`. It leaves rounded integers for the caller to report. */
+/** Reads JSON, or no bytes as `undefined`. */
 export function parse(bytes: Uint8Array): Parsed {
   if (bytes.length === 0) return { value: undefined, integers: [] };
   checkLoaded(bytes);
@@ -138,33 +121,6 @@ export function parse(bytes: Uint8Array): Parsed {
     if (isRounded) value = withPart(value, path, BigInt(digits));
   }
   return { value, integers: integers.filter((it) => !it.isRounded) };
-}
-
-export function reportRounded(integers: LargeInteger[], place: Place): void {
-  if (!integers.some((it) => it.isRounded)) return;
-  const named = integers
-    .filter((it) => it.isRounded)
-    .slice(0, NAMED_MAX)
-    .map(
-      ({ path, digits }) => `${pathText(place.name, path)} is ${digits}, but is read as ${Number(digits)}`,
-    );
-  const fix = 'send it as a string, or call configure({ exactValues: true }) to read it as a bigint';
-  warnOnce(place, ROUNDED, `${ownerOf(place)}${named.join('; ')} (${fix})`);
-}
-
-const CHANGED = 'DTASK_VALUE_CHANGED';
-const ROUNDED = 'DTASK_INTEGER_ROUNDED';
-
-function warnOnce(place: Place, code: string, message: string): void {
-  const key = keyOf(place, code);
-  if (warned.has(key)) return;
-  if (warned.size === WARNED_MAX) warned.delete(warned.values().next().value!);
-  warned.add(key);
-  process.emitWarning(message, { code });
-}
-
-function keyOf({ type, name }: Place, code: string): string {
-  return `${code} ${name} ${type}`;
 }
 
 function ownerOf({ type, step }: Place): string {

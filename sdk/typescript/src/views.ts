@@ -1,12 +1,10 @@
 // Tasks, runs and executions as the cluster tells them, in JavaScript's types.
-import { isUtf8 } from 'node:buffer';
-import { checkLoaded, withValue } from './blobs/references.js';
+import { withValue } from './blobs/references.js';
 import type { Calls } from './calls.js';
 import { splitError } from './error-class.js';
 import { reasonOf } from './reasons.js';
+import { resultOf, valueOf } from './results.js';
 import { date } from './times.js';
-import { decode, type Place } from './values.js';
-import { warnOnce } from './warn.js';
 import type * as wire from './wire/schema.js';
 
 type Word<Enum> = Exclude<Enum, 'unspecified'>;
@@ -135,7 +133,7 @@ export async function taskInfo(calls: Calls, task: wire.Task, signal?: AbortSign
     revision: task.revision,
     createdAt: date(task.createdAt),
   };
-  return withValue(info, 'input', () => valueOf(payload, { type: task.type, name: 'input' }));
+  return withValue(info, 'input', () => valueOf(payload));
 }
 
 export async function runInfo(calls: Calls, run: wire.Run): Promise<RunInfo> {
@@ -167,11 +165,11 @@ export async function executionInfo(
     ...(execution.progress && { progress: progressInfo(execution.progress) }),
     ...dates({ startedAt: execution.startedAt, finishedAt: execution.finishedAt }),
   };
-  return withValue(info, 'output', () => resultOf(output));
+  return withValue(info, 'output', () => resultOf(output, { id: execution.taskId }));
 }
 
 export function progressInfo({ percent, note, data }: Progress<Uint8Array>): Progress {
-  return { percent, note, ...(data?.length && { data: valueOf(data, { type: '', name: 'progress' }) }) };
+  return { percent, note, ...(data?.length && { data: valueOf(data) }) };
 }
 
 export async function stepInfo(calls: Calls, step: wire.StepState): Promise<StepInfo> {
@@ -187,69 +185,6 @@ export async function stepInfo(calls: Calls, step: wire.StepState): Promise<Step
 
 function waitInfo({ code, message, until }: wire.Wait): NonNullable<TaskInfo['wait']> {
   return { code: code as Word<wire.WaitCode>, message, ...dates({ until }) };
-}
-
-/** JSON as its value, anything else as its text: other programs' results need not be JSON. */
-export function valueOf(bytes: Uint8Array, place: Place): unknown {
-  try {
-    return decode(bytes, place);
-  } catch {
-    checkLoaded(bytes);
-    return Buffer.from(bytes).toString();
-  }
-}
-
-/** The content of a JSON string, which is how a worker stores output that is not JSON; anything else as it is. */
-export function textOf(bytes: Uint8Array): string {
-  checkLoaded(bytes);
-  const text = Buffer.from(bytes).toString();
-  try {
-    return text.trimStart().startsWith('"') ? (JSON.parse(text) as string) : text;
-  } catch {
-    return text;
-  }
-}
-
-/** A worker keeps 64 KiB of a command's output. Text has also lost its final newline. */
-const CUT_SIZES = [65_535, 65_536];
-
-/** Warns if a result is not text, or if it can be a command's and has the size to which a worker cuts that. */
-export function warnIfAltered(bytes: Uint8Array, type: string): void {
-  if (!isUtf8(bytes))
-    warnOnce(
-      'DTASK_NOT_UTF8',
-      type,
-      'a result is not UTF-8, so some bytes are replaced; encode it, as with base64',
-    );
-  if (bytes.length < CUT_SIZES[0]! || (type && type !== 'exec')) return;
-  if (![bytes.length, Buffer.byteLength(textOf(bytes))].some((size) => CUT_SIZES.includes(size))) return;
-  const advice = 'write large output to a file, or use `dtask work --handler`';
-  warnOnce(
-    'DTASK_OUTPUT_CUT',
-    type,
-    `the result is probably only the last 64 KiB of a command's output; ${advice}`,
-  );
-}
-
-/** How Python and Rust write a float that JavaScript prints differently, such as `1.0` or `1e-07`. */
-const FLOAT = /^-?(\d+\.0|[1-9](\.\d*[1-9])?e[+-]?\d+)$/;
-
-/** The result of a task of this type. An execution does not name its type. */
-export function resultOf(bytes: Uint8Array, type = '', name = 'result'): unknown {
-  warnIfAltered(bytes, type);
-  const value = valueOf(bytes, { type, name });
-  if (typeof value !== 'number') return value;
-  const text = Buffer.from(bytes).toString();
-  const isFloat = type !== 'exec' && FLOAT.test(text) && Number.isFinite(value);
-  // A rounded integer has a warning of its own.
-  if (text.trim() === String(value) || isFloat || /^-?\d{16,}$/.test(text.trim())) return value;
-  const problem = `${name} is ${text.trim().slice(0, 100)}, but is read as the number ${value}`;
-  warnOnce(
-    'DTASK_NUMBER_CHANGED',
-    type,
-    `${type && `task ${type}: `}${problem}; for the text, call client.resultText(id)`,
-  );
-  return value;
 }
 
 /** Those that are known, as Dates. */

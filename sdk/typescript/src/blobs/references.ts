@@ -32,8 +32,8 @@ export function checkLoaded(bytes: Uint8Array): void {
 }
 
 /**
- * A record with one more property. If its value is in the store and cannot be loaded, only reading that property
- * throws, so that such a task can still be listed, logged and cancelled.
+ * A record with one more property. If its value cannot be loaded or is inexact, only reading that property throws,
+ * so that such a task can still be listed, logged and cancelled.
  */
 export function withValue<Rest extends object, Name extends string>(
   rest: Rest,
@@ -42,8 +42,7 @@ export function withValue<Rest extends object, Name extends string>(
 ): Rest & Record<Name, unknown> {
   try {
     return Object.assign(rest, { [name]: read() } as Record<Name, unknown>);
-  } catch (error) {
-    if (!(error instanceof StoreError)) throw error;
+  } catch {
     return Object.defineProperty(rest, name, { get: read }) as never;
   }
 }

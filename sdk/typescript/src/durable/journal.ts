@@ -5,9 +5,9 @@ import { CALL, type CallOptions, type Calls } from '../calls.js';
 import { splitError, splitStepError } from '../error-class.js';
 import { checkOptions, type Known } from '../options.js';
 import { pages } from '../pages.js';
+import { resultOf, valueOf } from '../results.js';
 import { date } from '../times.js';
 import { encode } from '../values.js';
-import { valueOf } from '../views.js';
 import { TaskService as service } from '../wire/schema.js';
 
 export interface SendOptions extends CallOptions {
@@ -96,11 +96,11 @@ export async function* readJournal(
       ...(type && { type }),
       execution: executionId,
     };
-    // A key such as `7` is text, although it looks like JSON.
-    yield withValue(rest, 'value', () =>
-      kind === 'first' && value.length > 0
-        ? Buffer.from(value).toString()
-        : valueOf(bytes, { type: '', name: 'journal' }),
-    );
+    yield withValue(rest, 'value', () => {
+      // A key such as `7` is text, although it looks like JSON.
+      if (kind === 'first' && value.length > 0) return Buffer.from(value).toString();
+      const isResult = action === 'succeeded' && (kind === 'child' || kind === 'compensation');
+      return isResult ? resultOf(bytes, { id: childId || `${name} of ${taskId}` }) : valueOf(bytes);
+    });
   }
 }

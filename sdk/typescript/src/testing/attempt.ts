@@ -1,6 +1,7 @@
 // Runs the function of a task as a worker would, without any scheduler: input and result go through JSON,
 // and the context is the real one.
 import { Blobs } from '../blobs/blobs.js';
+import { withValue } from '../blobs/references.js';
 import type { Store } from '../blobs/store.js';
 import { callsOf, sharedClient } from '../client.js';
 import { needsScheduler } from '../durable/index.js';
@@ -11,12 +12,13 @@ import type { Json } from '../json.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import { checkOptions, type Known } from '../options.js';
 import { pathText } from '../paths.js';
+import { resultOf } from '../results.js';
 import { POLICIES } from '../task-fields.js';
 import type { Runnable, Task } from '../task.js';
 import { sleep } from '../timers.js';
 import { millis, type Duration } from '../times.js';
 import { decode, encode, mayChange, serialize } from '../values.js';
-import { progressInfo, resultOf, type Progress } from '../views.js';
+import { progressInfo, type Progress } from '../views.js';
 import type { Draft } from '../wire/message.js';
 import type { AttemptAssignment, AttemptOutcome, AttemptReport } from '../wire/schema.js';
 import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
@@ -93,7 +95,7 @@ const ATTEMPT: Known<AttemptOptions> = {
 /** How one attempt ended. */
 export interface Attempted<Output> {
   outcome: Exclude<AttemptOutcome, 'unspecified'>;
-  /** What a caller would get; `undefined` unless it succeeded. */
+  /** What a caller would get; `undefined` unless it succeeded. Reading it throws if the result is inexact. */
   output: Json<Output> | undefined;
   error: string;
   /** The cluster would not try again. */
@@ -123,7 +125,7 @@ export async function attempt<Input, Output, Parsed = Input>(
   const place = { type: task.type, name: 'input' };
   const payload = serialize(input, place);
   // An input that does not fit the schema is not refused here, because it fails the attempt as in a worker.
-  if (mayChange(input, place)) await checkInput(place, task.schema, input, payload);
+  if (mayChange(input)) await checkInput(place, task.schema, input, payload);
   const { scheduledFor = new Date(), taskId = 'test' } = options;
   const timeout = millis(options.timeout ?? task.policies.timeout ?? '1d');
   const before = Object.entries(options.upstreams ?? {}).map(([name, value]) => [
@@ -158,17 +160,18 @@ export async function attempt<Input, Output, Parsed = Input>(
   };
   const { report, saved } = await runAssignment(task, assignment, options);
   const { outcome, output, error, notRetryable, tail, againAfterMs, retryAfterMs, progress } = report;
-  return {
+  const rest = {
     outcome: outcome as Attempted<Output>['outcome'],
-    output: output && (resultOf(output, task.type) as Json<Output>),
     ...splitError(error ?? '', report.errorClass),
     isFinal: outcome === 'succeeded' || notRetryable === true,
     log: tail ? Buffer.from(tail).toString() : '',
-    saved: decode(saved, { type: task.type, name: 'saved' }),
+    saved: decode(saved),
     againAfter: againAfterMs,
     ...(retryAfterMs !== undefined && { retryAfter: retryAfterMs }),
     ...(progress && { progress: progressInfo(progress as Progress<Uint8Array>) }),
   };
+  const read = () => output && resultOf(output, { id: taskId, type: task.type });
+  return withValue(rest, 'output', read) as Attempted<Output>;
 }
 
 /** Runs one attempt as a worker does. Returns its report, and the checkpoint for the next attempt. */

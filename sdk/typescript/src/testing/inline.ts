@@ -1,13 +1,15 @@
 // Replaces the cluster for every client of this process, so that a test of an application needs no scheduler.
+import { withValue } from '../blobs/references.js';
 import type { Store } from '../blobs/store.js';
 import { testing } from '../calls.js';
 import { splitError } from '../error-class.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import { checkOptions } from '../options.js';
+import { resultOf, valueOf } from '../results.js';
 import { FIELDS } from '../task-fields.js';
 import type { Runnable } from '../task.js';
 import { date } from '../times.js';
-import { resultOf, valueOf, type TaskStatus } from '../views.js';
+import type { TaskStatus } from '../views.js';
 import { MemoryCluster } from './memory-cluster.js';
 import { Runner, type Job } from './runner.js';
 
@@ -84,28 +86,26 @@ function install(cluster: MemoryCluster): Recording {
 }
 
 function recorded({ spec, status, output, explanation, ownErrorClass }: Job): Recorded {
-  const inputOf = ({ type, payload }: { type: string; payload: Uint8Array }) =>
-    valueOf(payload, { type, name: 'input' });
   const options = Object.entries(FIELDS).flatMap(([option, { field, kind }]) => {
     const value = spec[field];
     const isUnset = typeof value === 'object' ? Object.keys(value).length === 0 : !value && value !== 0;
     if (isUnset || (kind === 'choice' && value === 'unspecified')) return [];
     return [[option, kind === 'time' ? date(value as number) : value]];
   });
-  return {
+  const rest = {
     id: spec.id,
     type: spec.type,
     queue: spec.queue || 'default',
-    input: inputOf(spec),
+    input: valueOf(spec.payload),
     options: Object.fromEntries(options),
     steps: spec.steps.map((step) => ({
       name: step.name,
       type: step.type,
-      input: inputOf(step),
+      input: valueOf(step.payload),
       after: step.after,
     })),
     status,
-    result: resultOf(output, spec.type),
     ...splitError(explanation, ownErrorClass),
   };
+  return withValue(rest, 'result', () => resultOf(output, spec));
 }

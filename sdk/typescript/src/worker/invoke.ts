@@ -7,17 +7,10 @@ import { Fail } from '../errors.js';
 import { parseInput } from '../input.js';
 import { execute, withRegistered, type Middleware } from '../middleware.js';
 import { isHook, outcomeOf, type HookPayload } from '../outcome.js';
+import { encodeResult } from '../results.js';
 import type { Context, Runnable } from '../task.js';
 import { passedIn } from '../upstreams.js';
-import {
-  checkEncodable,
-  encode,
-  hasExactValues,
-  parse,
-  reportRounded,
-  type Parsed,
-  type Place,
-} from '../values.js';
+import { parse, type Parsed } from '../values.js';
 import { forEachLimited } from '../waiting.js';
 import type { Attempt } from './attempt.js';
 import type { Replay } from './durable/replay.js';
@@ -65,7 +58,6 @@ export async function invoke(
   const handler = async () => {
     const { assignment } = scope.attempt;
     if (!task.durable !== !replay) throw mismatch(task);
-    const place = { type: task.type, name: 'input' };
     isInputUnfit = true;
     if (replay && !assignment.storesErrorClass) throw new Error(LEVEL_TOO_LOW);
     // A durable function must not be able to catch the failure of a store, which a replay would not repeat.
@@ -76,52 +68,28 @@ export async function invoke(
       const reader = () => (task.client ? callsOf(task.client) : calls());
       input = await outcomeOf(input as HookPayload, reader, blobs, context);
     } else if (task.schema) {
-      input = await parseInput(place, task.schema, json);
-    } else {
-      reportRounded(json.integers, place);
+      input = await parseInput({ type: task.type, name: 'input' }, task.schema, json);
     }
     isInputUnfit = false;
     return await (replay ? replay.run(task.durable!, input, context) : task.run(input, context));
   };
   const guard = () => scope.guard(handler, task.retryRules);
   const guarded = replay ? () => replay.untilHalt(guard) : guard;
-  // While the latest result cannot be written, any error is final: middleware may have wrapped the original one.
-  let isUnwritable = false;
-  const write = <Written>(how: (value: unknown, place: Place) => Written, result: unknown): Written => {
-    isUnwritable = true;
-    const written = how(result, { type: task.type, name: 'result' });
-    isUnwritable = false;
-    return written;
-  };
   try {
     if (blobs.store) await loadValues(scope.attempt, blobs);
-    const check = (result: unknown) => write(checkEncodable, result);
-    const chain = withRegistered(middleware);
-    // Without exactValues, middleware receives even a result that cannot be written, because it may convert it.
-    const result = await scope.run(() =>
-      execute(chain, context, guarded, hasExactValues() ? check : () => {}),
-    );
+    const result = await scope.run(() => execute(withRegistered(middleware), context, guarded));
     if (scope.failure) throw scope.failure;
-    let output: Buffer;
-    try {
-      output = write(encode, result);
-    } catch (error) {
-      if (hasExactValues()) throw error;
-      // The middleware has seen a success, so it runs once more, without the handler, to see the failure.
-      await scope.run(() => execute(chain, context, async () => result, check));
-      isUnwritable = true;
-      throw error;
-    }
+    const output = encodeResult(result);
     return { output: blobs.takes(output) ? await blobs.put(output, context.signal) : output, isFinal: false };
   } catch (error) {
-    const { message, details, isFinal, againAfter, ...others } = describeThrown(
+    const { message, details, againAfter, ...others } = describeThrown(
       error,
       isInputUnfit ? {} : task.retryRules,
       task.type,
     );
     if (againAfter !== undefined) return { output: NOTHING, isFinal: false, againAfter };
     context.log(details);
-    return { output: NOTHING, error: message, ...others, isFinal: isFinal || isUnwritable };
+    return { output: NOTHING, error: message, ...others };
   } finally {
     replay?.close();
     scope.end();

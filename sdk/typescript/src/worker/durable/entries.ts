@@ -2,9 +2,9 @@
 import { splitStepError } from '../../error-class.js';
 import { Fail, TimedOut } from '../../errors.js';
 import { pathText } from '../../paths.js';
+import { valueOf } from '../../results.js';
 import type { Runnable } from '../../task.js';
 import type { Place } from '../../values.js';
-import { valueOf } from '../../views.js';
 import type { JournalEntry } from '../../wire/schema.js';
 
 export const NOTHING = Buffer.alloc(0);
@@ -13,15 +13,15 @@ export type Entry = Pick<JournalEntry, 'name' | 'kind' | 'state' | 'value'> & Pa
 export type Kind = Entry['kind'];
 
 /** Returns or throws what a settled entry holds. */
-export function read({ name, state, value, errorClass: stored }: Entry, place: Place): unknown {
+export function read({ name, state, value, errorClass: stored }: Entry, _?: Place): unknown {
   if (state === 'timed_out') throw new TimedOut(`timed out waiting for the event \`${name}\``);
-  if (state !== 'failed') return valueOf(value, place);
+  if (state !== 'failed') return valueOf(value);
   const { error, errorClass = 'Fail' } = splitStepError(Buffer.from(value).toString(), stored);
   throw Object.assign(new Fail(error), { name: errorClass });
 }
 
-/** Names the value of a call in warnings and errors. */
-export function placeOf({ type }: Runnable, root: 'steps' | 'events' | 'loops', name: string): Place {
+/** Names the value of a call in an error. */
+export function placeOf({ type }: Runnable, root: 'steps' | 'loops', name: string): Place {
   return { type, name: pathText(root, [name]) };
 }
 

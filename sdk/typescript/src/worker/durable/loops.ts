@@ -1,7 +1,7 @@
 // Replays a loop, whose journal keeps only the current iteration.
 import { Done } from '../../durable/index.js';
+import { valueOf } from '../../results.js';
 import { encode, serialize, type Place } from '../../values.js';
-import { valueOf } from '../../views.js';
 import type { Engine } from './engine.js';
 import { placeOf, read } from './entries.js';
 import { ofEncoded } from './fingerprint.js';
@@ -26,7 +26,7 @@ export async function loop(
   if (!anyInput) reader.checkUncompared(call, body, Boolean(recorded) || below.length > 0);
   if (recorded) {
     reader.compare(call, input, recorded);
-    return read(recorded, place);
+    return read(recorded);
   }
   halts.checkBody(name, body);
   reader.checkChanges(call, body);
@@ -35,7 +35,7 @@ export async function loop(
   if (resumed) reader.compare(call, input, resumed);
   // The later entries still descend from the recorded initial state.
   const fingerprint = resumed ? (resumed.fingerprint ?? 0) : input;
-  let state = resumed ? valueOf(resumed.value, place) : copyOf(initial, place);
+  let state = resumed ? valueOf(resumed.value) : copyOf(initial, place);
   const outer = reader.level;
   // A call that is made right beside this one must overlap it, instead of becoming part of its body.
   await Promise.resolve();
@@ -58,7 +58,7 @@ export async function loop(
     const [entry, result] = next instanceof Done ? [name, next.result] : [`${name}/${number + 1}`, next];
     const value = halts.orFail(() => encode(result, place));
     await writer.write({ name: entry, kind: 'loop', state: 'succeeded', value, fingerprint }, name);
-    state = valueOf(value, place);
+    state = valueOf(value);
     if (next instanceof Done) return state;
   }
 }
@@ -69,7 +69,7 @@ export async function loop(
  */
 function copyOf(initial: unknown, place: Place): unknown {
   try {
-    return valueOf(encode(initial, place), place);
+    return valueOf(encode(initial, place));
   } catch {
     return initial;
   }

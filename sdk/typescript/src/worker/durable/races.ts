@@ -4,7 +4,7 @@ import { TimedOut } from '../../errors.js';
 import { checkOptions, type Known } from '../../options.js';
 import { millis, optional } from '../../times.js';
 import type { Engine } from './engine.js';
-import { placeOf, read, type Entry } from './entries.js';
+import { read, type Entry } from './entries.js';
 import type { Named } from './reader.js';
 import type { Child, Tasks } from './tasks.js';
 import { newWait } from './waits.js';
@@ -22,7 +22,7 @@ const RACE: Known<AnyRace> = {
 };
 
 export async function first(engine: Engine, tasks: Tasks, given: string, race: AnyRace): Promise<unknown> {
-  const { task, calls, halts, reader } = engine;
+  const { calls, halts, reader } = engine;
   const call = reader.name(given, 'first');
   const name = call.full;
   const recorded = reader.take(name, 'first');
@@ -39,7 +39,7 @@ export async function first(engine: Engine, tasks: Tasks, given: string, race: A
   if (at < 0) throw halts.diverge(`reached the race \`${name}\` without its recorded winner \`${won}\``);
   const [{ key, child }, winner] = [entrants[at]!, entries[at]!];
   if (winner.state === 'pending') throw calls.suspend(name);
-  const value = child ? tasks.resultOf(winner, child.task.type) : read(winner, placeOf(task, 'events', key));
+  const value = child ? tasks.resultOf(winner, child.task.type) : read(winner);
   return { key, value };
 }
 

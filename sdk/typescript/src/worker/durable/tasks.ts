@@ -9,8 +9,8 @@ import {
   type StartedChild,
 } from '../../durable/child.js';
 import { ChildFailed, Fail, USE_STORE } from '../../errors.js';
+import { resultOf } from '../../results.js';
 import { roleOf } from '../../roles.js';
-import { resultOf } from '../../views.js';
 import type { Engine } from './engine.js';
 import { NOTHING, type Entry } from './entries.js';
 import { ofTask } from './fingerprint.js';
@@ -123,8 +123,11 @@ export class Tasks {
   }
 
   /** Returns or throws what `Submitted.result` would for a child of this type, or suspends. */
-  resultOf({ name, state, value, errorClass }: Entry, type: string): unknown {
-    if (state === 'succeeded') return resultOf(value, type);
+  resultOf({ name, state, value, errorClass, childNumber }: Entry, type: string): unknown {
+    if (state === 'succeeded') {
+      const { taskId } = this.#engine.scope.attempt.assignment;
+      return resultOf(value, { id: childNumber ? childId(taskId, childNumber) : `${name} of ${taskId}`, type });
+    }
     if (state === 'failed' || state === 'cancelled') {
       const [id = '', ...lines] = Buffer.from(value).toString().split('\n');
       throw new ChildFailed(id, 1, state, lines.join('\n'), errorClass);
@@ -137,10 +140,14 @@ export class Tasks {
   }
 }
 
+function childId(parent: string, childNumber: number): string {
+  return `${roleOf(parent).root}~child.${childNumber}`;
+}
+
 /** `id` is not enumerable, so that logging or encoding a handle cannot throw. */
 function handleOf({ name, childNumber }: Entry, parent: string): StartedChild {
   const get = () => {
-    if (childNumber) return `${roleOf(parent).root}~child.${childNumber}`;
+    if (childNumber) return childId(parent, childNumber);
     throw new Fail(
       `the id of the child \`${name}\` is unknown, because it was started before the upgrade to 0.4.0; ` +
         'read its childId from client.journal in a step',

@@ -2,13 +2,13 @@
 import { checkOptions } from '../../options.js';
 import { millis, optional, type Duration } from '../../times.js';
 import type { Engine } from './engine.js';
-import { NOTHING, placeOf, read, type Entry, type Kind } from './entries.js';
+import { NOTHING, read, type Entry, type Kind } from './entries.js';
 import type { Halts } from './halts.js';
 
 const WAIT_MAX = 3_650 * 86_400_000;
 
 export async function wait(
-  { task, calls, halts, reader, writer }: Engine,
+  { calls, halts, reader, writer }: Engine,
   given: string,
   kind: 'timer' | 'event',
   duration: () => number | undefined,
@@ -17,7 +17,7 @@ export async function wait(
   const entry =
     reader.take(name, kind) ?? (await writer.write(newWait(halts, name, kind, halts.orFail(duration))));
   if (entry.state === 'pending') throw calls.suspend(name);
-  return read(entry, placeOf(task, 'events', given));
+  return read(entry);
 }
 
 export function newWait(halts: Halts, name: string, kind: Kind, ms?: number): Entry {
