@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { isIPv6 } from 'node:net';
 import { TomlError, parse } from 'smol-toml';
+import { testing } from './diversion.js';
 import { checkOptions, type Known } from './options.js';
 
 /** Whoever connects says this. What is left out comes from `DTASK_SERVER` and `DTASK_ACCESS`. */
@@ -31,8 +32,22 @@ export const CONNECT: Known<Connect> = { servers: true, access: true };
 export const OF_SCHEDULER = ['page', 'setCalendar', 'skip', 'stop'];
 const ACCESS: Known<Access> = { servers: '["10.0.0.1:7100"]', token: true, authority: true };
 
+const fromEnvironment = new WeakSet<Cluster>();
+
+/** Whether the options that described this cluster added nothing to the environment. */
+export function isFromEnvironment(cluster: Cluster): boolean {
+  return fromEnvironment.has(cluster);
+}
+
+/** The cluster that a new worker joins. A test's scheduler replaces that of the environment. */
+export function clusterOf(options: Connect): Cluster {
+  const described = describedCluster(options);
+  const diverted = testing.divert?.(described);
+  return typeof diverted === 'object' ? diverted.cluster : described;
+}
+
 /** What the options say, or else the environment. */
-export function clusterOf({ servers, access }: Connect): Cluster {
+export function describedCluster({ servers, access }: Connect): Cluster {
   const named = access ?? (process.env['DTASK_ACCESS'] || undefined);
   const opened = typeof named === 'string' ? readAccess(named) : named;
   checkOptions('access', opened, ACCESS);
@@ -49,7 +64,12 @@ export function clusterOf({ servers, access }: Connect): Cluster {
   }
   if (trimmed.length === 0)
     throw new TypeError('no server address given; set DTASK_SERVER or the `servers` option');
-  return { servers: trimmed, access: opened };
+  const cluster = { servers: trimmed, access: opened };
+  const addsNothing = (option: unknown, variable: string) =>
+    !option || String(option) === process.env[variable];
+  if (addsNothing(servers, 'DTASK_SERVER') && addsNothing(access, 'DTASK_ACCESS'))
+    fromEnvironment.add(cluster);
+  return cluster;
 }
 
 function readAccess(path: string): Access {

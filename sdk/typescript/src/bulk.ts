@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { CALL, type CallOptions, type Calls } from './calls.js';
 import { DTaskError, errorOf } from './errors.js';
 import { checkOptions, defined, type Known } from './options.js';
+import { incomplete } from './pages.js';
 import { POLICIES } from './task-fields.js';
 import { micros, optional, type Moment } from './times.js';
 import type { TaskStatus } from './views.js';
@@ -66,7 +67,7 @@ export interface BulkResult {
   refused: number;
   /** The first 20 failures. */
   errors: { id: string; error: DTaskError }[];
-  /** More tasks may match, because the history database is unavailable or a dry run stopped counting. */
+  /** More tasks may match, because a dry run stopped counting. */
   partial: boolean;
   /** After tasks were erased, the number of tasks in the whole cluster whose data is still to be removed. */
   erasing: number;
@@ -199,11 +200,12 @@ export async function act(
     calls.ask(service.actOnTasks, { ...request, ...more }, { signal, wait: PAGE_TIME });
   const result: BulkResult = { matched: 0, done: 0, refused: 0, errors: [], partial: false, erasing: 0 };
   const preview = await send({ dryRun: true });
+  if (preview.partial) throw incomplete('the selected tasks', 'nothing was changed; try again later');
   const add = (page: typeof preview): BulkResult => {
     result.matched += page.count;
     result.done += page.done;
     result.refused += page.refused;
-    result.partial ||= page.partial || page.capped;
+    result.partial ||= page.capped;
     // A node sets `erasing` only if the request has erased a task.
     if (page.done > 0) result.erasing = page.erasing;
     const faults = page.faults.slice(0, ERRORS_MAX - result.errors.length);
@@ -216,9 +218,11 @@ export async function act(
   // `asOf` keeps a long action from including tasks that are submitted while it runs.
   const { seen, asOf } = preview;
   let pageToken = '';
+  let hasMissed = false;
   do {
     const page = await send({ seen, asOf, pageToken });
     add(page);
+    hasMissed ||= page.partial;
     if (page.warned > 0) {
       const first = page.retryWarnings.join('; ');
       process.emitWarning(`${page.warned} of the retried tasks may repeat an effect: ${first}`, {
@@ -228,6 +232,8 @@ export async function act(
     await report();
     pageToken = page.nextPageToken;
   } while (pageToken);
+  if (hasMissed)
+    throw incomplete('the selected tasks', `${result.done} were changed; repeat the action later`);
   return result;
 }
 

@@ -5,6 +5,7 @@
 import type { Cluster } from './access.js';
 import type { Blobs } from './blobs/blobs.js';
 import { Unreachable, type Connection, type Limits } from './connection.js';
+import { testing, type Substitute } from './diversion.js';
 import { DTaskError, errorOf, refusalOf } from './errors.js';
 import { CODES, CallError, MESSAGE_BYTES_MAX } from './grpc.js';
 import { BYTES_PER_MS, Nodes } from './nodes.js';
@@ -56,12 +57,6 @@ export interface CallOptions {
 }
 
 export const CALL: Known<CallOptions> = { signal: true };
-
-/** Answers the requests of all clients in place of a cluster. */
-export type Substitute = (method: Method<any, any>, request: Buffer, hasStore: boolean) => Promise<Buffer>;
-
-/** Set by `inline` and `capture` of the testing module. */
-export const testing: { substitute?: Substitute | undefined } = {};
 
 /** Closes the connections of a client that was dropped without `close`. */
 const dropped = new FinalizationRegistry((nodes: Nodes) => nodes.close());
@@ -150,7 +145,8 @@ export class Calls {
     { signal, wait = 0, isInline }: CallOptions & { wait?: number; isInline?: boolean } = {},
     first?: FirstTry<Answer> | false,
   ): Promise<Answer> {
-    if (this.blobs.store && !testing.substitute && !isInline) {
+    const nodes = this.#target();
+    if (this.blobs.store && typeof nodes !== 'function' && !isInline) {
       // An update or a retry has a payload, but does not name the type of its task.
       const typeOf = ({ id, payload }: Draft<TaskSpec>) =>
         payload && id ? this.ask(TaskService.getTask, { id }, { signal }).then((it) => it.type) : undefined;
@@ -160,9 +156,9 @@ export class Calls {
     const until = began + PATIENCE + wait;
     const isWait = method.path === TaskService.waitTask.path;
     let message = method.ask.encode(ask);
-    if (testing.substitute) {
+    if (typeof nodes === 'function') {
       signal?.throwIfAborted();
-      return method.answer.decode(await testing.substitute(method, message, Boolean(this.blobs.store)));
+      return method.answer.decode(await nodes(method, message, Boolean(this.blobs.store)));
     }
     if (message.length > MESSAGE_BYTES_MAX)
       throw tooLarge(method, message, `the limit is ${MESSAGE_BYTES_MAX}`);
@@ -174,12 +170,10 @@ export class Calls {
     let rejections = 0;
     for (;;) {
       signal?.throwIfAborted();
-      const server = this.#nodes.current;
+      const server = nodes.current;
       let pause = Math.min(PAUSE_MIN * 2 ** pauses, PAUSE_MAX) * (0.5 + Math.random() / 2);
       let refusal: DTaskError;
-      const use = isWait
-        ? this.#nodes.useToWait(server, message.length)
-        : this.#nodes.use(server, message.length);
+      const use = isWait ? nodes.useToWait(server, message.length) : nodes.use(server, message.length);
       try {
         const connection = await use.connection;
         const within = Math.min(TRY + wait + message.length / BYTES_PER_MS, until - performance.now());
@@ -206,12 +200,13 @@ export class Calls {
           use.avoid();
           unreached += 1;
           // A whole round is tried before the first wait: one dead node costs nothing.
-          if (unreached % this.cluster.servers.length !== 0 && performance.now() < until) continue;
-          refusal = this.#unreachable(error);
-          if (unreached >= ROUNDS_MAX * this.cluster.servers.length) throw again ? unknown(refusal) : refusal;
+          if (unreached % nodes.cluster.servers.length !== 0 && performance.now() < until) continue;
+          refusal = unreachable(nodes, error);
+          if (unreached >= ROUNDS_MAX * nodes.cluster.servers.length)
+            throw again ? unknown(refusal) : refusal;
         } else {
           unreached = 0;
-          refusal = told ?? this.#unreachable(error as Error);
+          refusal = told ?? unreachable(nodes, error as Error);
           refusal.isRepeat = again;
           if ((!told || told.reason === 'OUTCOME_UNKNOWN') && !READS.test(method.path)) {
             again = true;
@@ -219,7 +214,7 @@ export class Calls {
           }
           if (!told || told.reason === 'NO_LEADER') use.avoid();
           if (told && !isPassing(told)) throw told;
-          if (isRejected && !this.#hasReached && ++rejections >= ROUNDS_MAX + this.cluster.servers.length)
+          if (isRejected && !this.#hasReached && ++rejections >= ROUNDS_MAX + nodes.cluster.servers.length)
             throw again ? unknown(refusal) : refusal;
           if (told && (told.reason === 'UNAVAILABLE' || told.reason === 'QUEUE_FULL')) {
             pause = Math.min(told.retryAfter ?? pause, BUSY_MAX);
@@ -241,16 +236,17 @@ export class Calls {
     ask: () => Draft<Ask>,
     { signal }: CallOptions = {},
   ): AsyncGenerator<Answer, void> {
-    if (testing.substitute) return yield await this.ask(method, ask(), { signal });
+    const nodes = this.#target();
+    if (typeof nodes === 'function') return yield await this.ask(method, ask(), { signal });
     /** The time of the first failure since a node last worked. */
     let lostAt: number | undefined;
     let wasOpen = false;
     for (;;) {
       signal?.throwIfAborted();
-      const server = this.#nodes.current;
+      const server = nodes.current;
       let openedAt = Infinity;
       const opened = () => void (openedAt = performance.now());
-      const use = this.#nodes.useToWait(server, 0);
+      const use = nodes.useToWait(server, 0);
       try {
         const connection = await use.connection;
         for await (const answer of connection.read(method, method.ask.encode(ask()), { signal, opened })) {
@@ -268,7 +264,7 @@ export class Calls {
         if (told && !isPassing(told)) throw told;
         // A stream that was open but quiet has not used up the time for reconnecting.
         if (lostAt === undefined || now - openedAt > PAUSE_MAX) lostAt = now;
-        if (now - lostAt > PATIENCE) throw told ?? this.#unreachable(error as Error);
+        if (now - lostAt > PATIENCE) throw told ?? unreachable(nodes, error as Error);
         use.avoid();
       } finally {
         use.end(false);
@@ -281,29 +277,28 @@ export class Calls {
     this.#nodes.close();
   }
 
-  #unreachable(error: Error): DTaskError {
-    const servers = this.cluster.servers.join(', ');
-    const advice = `check that a scheduler is running at ${servers}; start one with \`dtask dev\`, or set DTASK_SERVER`;
-    let refusal = new DTaskError(
-      'UNREACHABLE',
-      'details' in error ? `connection lost: ${error.details}` : error.message,
-      [],
-      undefined,
-      advice,
-    );
-    if (error instanceof CallError && error.isRejected) {
-      const reason = error.code === CODES.RESOURCE_EXHAUSTED ? 'QUEUE_FULL' : 'UNREACHABLE';
-      const check = `check the server or proxy at ${servers}`;
-      refusal = new DTaskError(
-        reason,
-        `the request was rejected with ${error.message}`,
-        [],
-        undefined,
-        check,
-      );
-    }
-    return Object.assign(refusal, { cause: error });
+  /** The client's own cluster, unless a test has replaced it. */
+  #target(): Nodes | Substitute {
+    return testing.substitute ?? testing.divert?.(this.cluster) ?? this.#nodes;
   }
+}
+
+function unreachable({ cluster }: Nodes, error: Error): DTaskError {
+  const servers = cluster.servers.join(', ');
+  const advice = `check that a scheduler is running at ${servers}; start one with \`dtask dev\`, or set DTASK_SERVER`;
+  let refusal = new DTaskError(
+    'UNREACHABLE',
+    'details' in error ? `connection lost: ${error.details}` : error.message,
+    [],
+    undefined,
+    advice,
+  );
+  if (error instanceof CallError && error.isRejected) {
+    const reason = error.code === CODES.RESOURCE_EXHAUSTED ? 'QUEUE_FULL' : 'UNREACHABLE';
+    const check = `check the server or proxy at ${servers}`;
+    refusal = new DTaskError(reason, `the request was rejected with ${error.message}`, [], undefined, check);
+  }
+  return Object.assign(refusal, { cause: error });
 }
 
 /** Whether a node accepts this task without work that would hold up the submits behind it in a stream. */

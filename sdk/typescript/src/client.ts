@@ -1,15 +1,14 @@
 // What can be asked of a cluster: submit and schedule tasks, look at them, stop them, have their results.
 import { randomUUID } from 'node:crypto';
-import { CONNECT, OF_SCHEDULER, clusterOf, type Connect } from './access.js';
+import { CONNECT, OF_SCHEDULER, describedCluster, type Connect } from './access.js';
 import { Blobs } from './blobs/blobs.js';
 import type { Store } from './blobs/store.js';
 import { SELECTION, act, count, filterOf } from './bulk.js';
 import type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
 import { CALL, Calls, type Accepted, type CallOptions } from './calls.js';
-import { warnIfDeclared } from './declared.js';
 import { draft, hasSchema, nameOf, oneOff, refusal, sendBatch, withDefaults } from './drafts.js';
 import type { AnyType, BatchItem, OutputOf, TypeOf } from './drafts.js';
-import { DTaskError, TaskFailed, WaitTimeout } from './errors.js';
+import { BatchRefused, DTaskError, TaskFailed, WaitTimeout } from './errors.js';
 import { watchEvents, type EventOptions, type Events } from './events.js';
 import { outputOf, workflowResult } from './final-steps.js';
 import { hookFields, type Hooks } from './hooks.js';
@@ -23,13 +22,13 @@ import {
 import type { Json } from './json.js';
 import { readLog, type LogOptions } from './logs.js';
 import { checkMiddleware, submit, withRegistered, type Middleware } from './middleware.js';
-import { checkOptions, defined, type Known } from './options.js';
-import { pages } from './pages.js';
+import { checkOptions, defined, overlay, type Known } from './options.js';
+import { incomplete, pages } from './pages.js';
 import { Queue, queueInfo, type QueueInfo, type WorkerInfo } from './queues.js';
 import { resultOf, resultTextOf } from './results.js';
 import { declareSchedule } from './schedules.js';
 import { checkWhen, type When } from './spec.js';
-import { reviewSubmit, watchRefusals } from './submit-warnings.js';
+import { checkNamespace, ownSuccessor } from './submit-checks.js';
 import { Submitted } from './submitted.js';
 import { POLICIES, TRACE_CONTEXT, type Policies, type TraceContext } from './task-fields.js';
 import { performance } from './timers.js';
@@ -134,7 +133,7 @@ export class Client {
 
   constructor(options: ClientOptions = {}) {
     checkOptions('Client', options, CLIENT, OF_SCHEDULER);
-    this.#calls = new Calls(clusterOf(options), new Blobs(options.store, 'client'));
+    this.#calls = new Calls(describedCluster(options), new Blobs(options.store, 'client'));
     this.#middleware = checkMiddleware(options.middleware);
     this.#hooks = defined({ onFinish: options.onFinish, onFailure: options.onFailure }) as Hooks;
     hookFields('Client', this.#hooks);
@@ -153,21 +152,26 @@ export class Client {
       const task = Object.assign(oneOff('submit', type, input, place, options), { id });
       const error = hasSchema(type) && (await refusal(type, input, place, task));
       if (error) throw error;
+      if (id?.includes('/')) await checkNamespace(this.#calls, task, { signal });
       // With the delay itself, the cluster recognizes a repeat although its start time is later.
       const accepted = await this.#calls.submit(task, optional(millis, delay ?? undefined), { signal });
       // The cluster reports a resend as a repeat, but only this call can have used the id.
       accepted.created ||= accepted.id === generatedId;
-      reviewSubmit(task, accepted);
+      const dropped = !accepted.created && (await ownSuccessor(this.#calls, task, accepted, { signal }));
+      if (dropped) throw dropped;
       return this.#handle<Json<Output>>(accepted, type);
     });
   }
 
-  /** Submits one task for each input, up to 10,000 at once. Each is accepted or refused by itself, in order. */
+  /**
+   * Submits one task for each input, up to 10,000 at once. Each is accepted or refused by itself, in order. If any
+   * is refused, it rejects with `BatchRefused`.
+   */
   async submitMany<Input, Output>(
     type: TypeOf<Input, Output>,
     inputs: Input[],
     given: BatchOptions = {},
-  ): Promise<(Submitted<Json<Output>> | DTaskError)[]> {
+  ): Promise<Submitted<Json<Output>>[]> {
     checkOptions('submitMany', given, BATCH, this.#leftToMiddleware(given));
     const requestId = randomUUID();
     const request = { type: nameOf(type), inputs, options: withDefaults(type, this.#hooks, given) };
@@ -175,17 +179,17 @@ export class Client {
       checkOptions(`task ${request.type}`, options, BATCH);
       const items = inputs.map((input) => ({ type, input, options }));
       return this.#handles<Json<Output>>(items, await sendBatch(this.#calls, items, { requestId, signal }));
-    }).then((results) => watchRefusals(request.type, results));
+    }).then(allAccepted);
   }
 
   /**
-   * Submits up to 10,000 tasks, each with its own type, id and options. Each is accepted or refused by itself,
-   * in order. An item's options override those of the batch, except that tags are merged.
+   * Submits up to 10,000 tasks, each with its own type, id and options. It treats refusals as `submitMany` does.
+   * An item's options override those of the batch, except that `require`, `prefer` and `tags` are merged.
    */
   async submitBatch<Types extends readonly AnyType[]>(
     items: readonly [...{ [At in keyof Types]: BatchItem<Types[At]> }],
     given: BatchOptions = {},
-  ): Promise<{ -readonly [At in keyof Types]: Submitted<Json<OutputOf<Types[At]>>> | DTaskError }> {
+  ): Promise<{ -readonly [At in keyof Types]: Submitted<Json<OutputOf<Types[At]>>> }> {
     checkOptions('submitBatch', given, BATCH, this.#leftToMiddleware(given));
     const list = items as readonly BatchItem[];
     for (const [at, item] of list.entries()) {
@@ -196,16 +200,10 @@ export class Client {
     const request = { type: 'batch', inputs: list.map(({ input }) => input), options: given };
     return submit(withRegistered(this.#middleware), request, async ({ signal, ...shared }) => {
       const resolved = list.map(({ type, input, ...own }) => {
-        const defaults = withDefaults<Policies>(
-          type,
-          this.#hooks,
-          typeof type === 'string' ? defined({ ...shared, ...own }) : {},
-        );
-        const tags = { ...defaults.tags, ...shared.tags, ...own.tags };
-        return { type, input, options: { ...defaults, ...defined(shared), ...defined(own), tags } };
+        return { type, input, options: withDefaults(type, this.#hooks, overlay(shared, own)) };
       });
       return this.#handles(resolved, await sendBatch(this.#calls, resolved, { requestId, signal }));
-    }).then((results) => watchRefusals('submitBatch', results)) as never;
+    }).then(allAccepted) as never;
   }
 
   #handles<Output>(
@@ -226,7 +224,8 @@ export class Client {
       if (!pushed) return this.result<Output>(id, options);
       const [began, limit] = [performance.now(), timeout === undefined ? Infinity : millis(timeout)];
       const output = await waitingForTask(pushed.take(limit, signal));
-      if (output) return resultOf(await this.#calls.blobs.load(output, signal), { id, type: nameOf(type) }) as Output;
+      if (output)
+        return resultOf(await this.#calls.blobs.load(output, signal), { id, type: nameOf(type) }) as Output;
       const left = Math.max(0, Math.ceil(began + limit - performance.now()));
       return this.result<Output>(id, timeout === undefined ? options : { signal, timeout: left });
     });
@@ -248,9 +247,9 @@ export class Client {
     const place = { type: nameOf(type), name: 'input' };
     const times = checkWhen(`schedule ${id}`, when);
     const task = { ...draft(type, input, place, withDefaults(type, this.#hooks, policies), times), id };
-    if (typeof type === 'string') warnIfDeclared(type, { ...this.#hooks, ...policies }, SCHEDULE);
     const error = hasSchema(type) && (await refusal(type, input, place, task));
     if (error) throw error;
+    await checkNamespace(this.#calls, task, { signal });
     return new Submitted(this, { id, created: await declareSchedule(this.#calls, task, { signal }) });
   }
 
@@ -344,7 +343,10 @@ export class Client {
   async progress<Data = unknown>(id: string, options?: CallOptions): Promise<Progress<Data> | undefined> {
     checkOptions('progress', options, CALL);
     const ask = { taskId: id, orderBy: 'id desc', pageSize: 1, view: 'brief' as const };
-    const [latest] = (await this.#calls.ask(service.listExecutions, ask, options)).executions;
+    const { executions, partial } = await this.#calls.ask(service.listExecutions, ask, options);
+    // An attempt leaves memory only after the earlier ones, so one that is listed is the latest.
+    const [latest] = executions;
+    if (partial && !latest) throw incomplete(`the attempts of task ${id}`);
     return latest?.progress ? (progressInfo(latest.progress) as Progress<Data>) : undefined;
   }
 
@@ -423,12 +425,12 @@ export class Client {
     });
   }
 
-  /** Tasks that match, the newest first. */
+  /** Tasks that match, the newest first. Throws `HISTORY_UNAVAILABLE` after the last one if some may be missing. */
   async *list(options: Filter = {}): AsyncGenerator<TaskInfo, void> {
     checkOptions('list', options, FILTER, LIST_FIELDS);
     const { signal, withInput, ...selection } = options;
     const ask = { ...filterOf('list', selection), view: withInput ? 'full' : 'brief' } as const;
-    yield* pages(async (pageToken) => {
+    yield* pages('the tasks', async (pageToken) => {
       const page = await this.#calls.ask(service.listTasks, { ...ask, pageToken }, { signal });
       // A task can need a further request, so they take turns.
       const items: TaskInfo[] = [];
@@ -447,7 +449,7 @@ export class Client {
   }
 
   #runs(id: string, options?: CallOptions): AsyncGenerator<StoredRun, void> {
-    return pages(async (pageToken) => {
+    return pages(`the runs of task ${id}`, async (pageToken) => {
       const ask = { taskId: id, orderBy: 'run desc', pageToken };
       const page = await this.#calls.ask(service.listRuns, ask, options);
       return { ...page, items: page.runs };
@@ -457,7 +459,7 @@ export class Client {
   /** The attempts of a task, the latest first. */
   async *executions(id: string, options?: CallOptions): AsyncGenerator<Execution, void> {
     checkOptions('executions', options, CALL);
-    const all = pages(async (pageToken) => {
+    const all = pages(`the attempts of task ${id}`, async (pageToken) => {
       const ask = { taskId: id, orderBy: 'id desc', pageToken, view: 'full' as const };
       const page = await this.#calls.ask(service.listExecutions, ask, options);
       return { ...page, items: page.executions };
@@ -539,6 +541,13 @@ interface Ended {
 function succeeded(id: string, { run: { status, reason, run }, task, output, errorClass }: Ended) {
   if (status === 'succeeded') return { run, task, output };
   throw new TaskFailed(id, run, status as TaskFailed['status'], reason, errorClass);
+}
+
+function allAccepted<Output>(outcomes: (Submitted<Output> | DTaskError)[]): Submitted<Output>[] {
+  // Middleware may return any value.
+  if (Array.isArray(outcomes) && outcomes.some((it) => it instanceof DTaskError))
+    throw new BatchRefused(outcomes);
+  return outcomes as Submitted<Output>[];
 }
 
 let shared: Client | undefined;

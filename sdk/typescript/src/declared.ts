@@ -1,36 +1,34 @@
-// Remembers which options this process has declared for each task type, because a submit by name lacks them.
-//
-// They are not applied: a process may declare a type twice, and the same submit must give the same task in
-// every process, or its id would conflict.
-import { warnOnce } from './warn.js';
+// Remembers how this process has declared each task type, so that a call by name gets the same options.
+import { isDeepStrictEqual } from 'node:util';
+import { defined } from './options.js';
+import type { Policies } from './task-fields.js';
 
-/** Task types may be generated, so only this many are remembered. */
-const DECLARED_MAX = 10_000;
-const declared = new Map<string, string[]>();
-
-export function declare({ type, policies }: { type: string; policies: object }): void {
-  const names = Object.keys(policies).filter((name) => isSet(policies, name));
-  if (declared.size < DECLARED_MAX) declared.set(type, names);
+/** The parts of a task's definition that become a part of each task of its type. */
+export interface Declaration {
+  readonly policies: Policies;
+  readonly durable?: unknown;
 }
 
-/**
- * Warns if a task that is given by its name has declared options that `options` does not set. The keys of
- * `usable` are the options that count in this place, and `instead` says where their values come from.
- */
-export function warnIfDeclared(
-  type: string,
-  options: object | undefined,
-  usable?: object,
-  instead = 'the defaults',
-): void {
-  const missing = declared.get(type)?.filter((name) => (!usable || name in usable) && !isSet(options, name));
-  if (!missing?.length) return;
-  const effect = `task ${type} is given by its name, so ${instead} apply instead of its declared ${missing.join(', ')}`;
-  warnOnce('DTASK_DECLARATION_IGNORED', effect, `${effect}; pass the task itself, or these options`);
+/** `null` marks a type whose declarations differ. No entry is evicted, because a call would then lose its options. */
+const declared = new Map<string, Declaration | null>();
+
+export function declare(type: string, policies: Policies, durable: boolean): void {
+  const [earlier, latest] = [declared.get(type), { policies, durable }];
+  const agrees = earlier === undefined || (earlier && isDeepStrictEqual(formOf(earlier), formOf(latest)));
+  declared.set(type, agrees ? latest : null);
 }
 
-/** An item of a batch always has tags, which may be empty. */
-function isSet(options: object | undefined, name: string): boolean {
-  const value = Object(options)[name];
-  return name === 'tags' && value ? Object.keys(value).length > 0 : value !== undefined;
+/** Returns `undefined` for a type that this process has not declared. */
+export function declarationOf(type: string): Declaration | undefined {
+  const found = declared.get(type);
+  if (found !== null) return found;
+  throw new TypeError(
+    `task ${type} is declared more than once with different options; pass the task itself instead of its name`,
+  );
+}
+
+/** A module that is loaded again declares new hooks, so these are compared by their types. */
+function formOf({ policies, durable }: Declaration): object {
+  const [onFinish, onFailure] = [policies.onFinish, policies.onFailure].map((it) => Object(it).type ?? it);
+  return defined({ ...policies, onFinish, onFailure, durable });
 }

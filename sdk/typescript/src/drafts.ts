@@ -2,20 +2,19 @@
 import { randomUUID } from 'node:crypto';
 import { PATIENCE, type Accepted, type CallOptions, type Calls } from './calls.js';
 import type { SubmitOptions } from './client.js';
-import { warnIfDeclared } from './declared.js';
+import { declarationOf, type Declaration } from './declared.js';
 import { DTaskError, errorOf } from './errors.js';
 import { hooksFor, type Hooks } from './hooks.js';
 import { inputCheck } from './input.js';
-import { defined } from './options.js';
+import { overlay } from './options.js';
 import { checkWhen, specOf, type When } from './spec.js';
 import type { Steps } from './steps.js';
-import { reviewSubmit } from './submit-warnings.js';
+import { checkNamespace, ownSuccessor } from './submit-checks.js';
 import type { Policies } from './task-fields.js';
 import type { Task } from './task.js';
 import { performance, sleep } from './timers.js';
 import { encode, serialize, type Place } from './values.js';
 import { drive } from './waiting.js';
-import { warnOnce } from './warn.js';
 import type { Draft } from './wire/message.js';
 import type { TaskSpec } from './wire/schema.js';
 
@@ -39,6 +38,10 @@ export function nameOf(type: AnyType): string {
   return typeof type === 'string' ? type : 'steps' in type ? 'steps' : type.type;
 }
 
+function definitionOf(type: AnyType): Declaration | undefined {
+  return typeof type === 'string' ? declarationOf(type) : 'steps' in type ? undefined : type;
+}
+
 /** The options of a call, over those of the task's definition, over the client's hooks. */
 export function withDefaults<Options extends Policies>(
   type: AnyType,
@@ -46,17 +49,9 @@ export function withDefaults<Options extends Policies>(
   options: Options,
 ): Options {
   const inherited = hooksFor(nameOf(type), hooks);
-  const own = typeof type === 'string' || 'steps' in type ? undefined : type.policies;
+  const own = definitionOf(type)?.policies;
   if (!own && Object.keys(inherited).length === 0) return options;
-  if (typeof type === 'string') warnIfDeclared(type, options, inherited, "the client's hooks");
-  const dropped =
-    own?.tags && options?.tags && Object.keys(own.tags).filter((it) => !(it in Object(options.tags)));
-  if (dropped?.length) {
-    const effect = `the tags of this call replace the declared ones, and drop ${dropped.join(', ')}`;
-    const advice = 'pass them too, or pass them as undefined';
-    warnOnce('DTASK_TAGS_DROPPED', nameOf(type), `task ${nameOf(type)}: ${effect}; ${advice}`);
-  }
-  return { ...inherited, ...defined(own), ...defined(options) };
+  return { ...inherited, ...overlay(own, options) };
 }
 
 export function draft(
@@ -66,10 +61,10 @@ export function draft(
   policies: Policies,
   when?: When,
 ): Draft<TaskSpec> {
-  // A schema may restore what JSON changes, so `refusal` reports the changes in its input.
+  // A schema may restore what JSON changes, so `refusal` checks the changes in its input.
   const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
   const spec = specOf(place.type, payload, policies, when);
-  if (typeof type !== 'string' && !('steps' in type) && type.durable) spec.durable = true;
+  if (definitionOf(type)?.durable) spec.durable = true;
   return typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec;
 }
 
@@ -82,7 +77,6 @@ export function oneOff(
   options: SubmitOptions,
 ): Draft<TaskSpec> {
   const { id, at, in: delay, signal: _, traceparent, tracestate, ...policies } = options;
-  if (typeof type === 'string') warnIfDeclared(type, options);
   const isNow = (at ?? delay ?? undefined) === undefined;
   const when = isNow ? undefined : checkWhen(call, { at, in: delay });
   return Object.assign(draft(type, input, place, policies, when), { id, traceparent, tracestate });
@@ -115,6 +109,7 @@ export async function sendBatch(
   const specs = items.map(({ type, input, options }, at) =>
     oneOff(`item ${at}`, type, input, place(at), options),
   );
+  for (const spec of specs) if (spec.id?.includes('/')) await checkNamespace(calls, spec, { signal });
   const errors = items.some(({ type }) => hasSchema(type))
     ? await Promise.all(
         items.map(
@@ -160,11 +155,13 @@ async function send(
   options: CallOptions,
 ): Promise<(Accepted | DTaskError)[]> {
   const results = await calls.submitBatch(tasks, requestId, options);
-  return tasks.map((task, at) => {
+  const outcomes: (Accepted | DTaskError)[] = [];
+  for (const [at, task] of tasks.entries()) {
     const { accepted, error } = results[at] ?? {};
     // The cluster reports a resend as a repeat, but only this call can have used such an id.
     if (accepted?.id === `${requestId}:${at}`) accepted.created = true;
-    if (accepted) reviewSubmit(task, accepted);
-    return accepted ?? errorOf(error ?? { reason: 'INTERNAL', detail: '', errors: [] });
-  });
+    const dropped = accepted && !accepted.created && (await ownSuccessor(calls, task, accepted, options));
+    outcomes.push(dropped || accepted || errorOf(error ?? { reason: 'INTERNAL', detail: '', errors: [] }));
+  }
+  return outcomes;
 }

@@ -2,6 +2,7 @@
 import { brand, isInstance } from './classes.js';
 import { splitError } from './error-class.js';
 import { CODES, type CallError } from './grpc.js';
+import type { Submitted } from './submitted.js';
 import { millis, type Duration } from './times.js';
 import { Error as Refusal, Status } from './wire/schema.js';
 
@@ -88,6 +89,24 @@ export class DTaskError extends Error {
   }
 }
 
+/** Some tasks of a batch were refused, and the others were accepted. The `reason` is that of the first refusal. */
+export class BatchRefused<Output = unknown> extends DTaskError {
+  readonly #outcomes: (Submitted<Output> | DTaskError)[];
+
+  constructor(outcomes: (Submitted<Output> | DTaskError)[]) {
+    const refused = outcomes.filter((it) => it instanceof DTaskError);
+    const { reason, detail, fields, retryAfter, advice } = refused[0]!;
+    const summary = `${refused.length} of ${outcomes.length} tasks were refused, and \`outcomes\` shows which`;
+    super(reason, `${summary}; item ${outcomes.indexOf(refused[0]!)}: ${detail}`, fields, retryAfter, advice);
+    this.#outcomes = outcomes;
+  }
+
+  /** A handle or an error for each task, in order. It is a getter so that logging the error omits it. */
+  get outcomes(): (Submitted<Output> | DTaskError)[] {
+    return this.#outcomes;
+  }
+}
+
 /** A task that was waited for did not succeed. */
 export class TaskFailed extends Error {
   override readonly name = 'TaskFailed';
@@ -157,7 +176,7 @@ export class Retry extends Error {
   }
 }
 
-brand({ DTaskError, TaskFailed, ChildFailed, WaitTimeout, Fail, TimedOut, Again, Retry });
+brand({ DTaskError, BatchRefused, TaskFailed, ChildFailed, WaitTimeout, Fail, TimedOut, Again, Retry });
 
 function delayOf(after: Duration): number {
   const delay = Math.max(0, millis(after));

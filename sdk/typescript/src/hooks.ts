@@ -1,5 +1,6 @@
 // Hooks: the tasks that the cluster creates when a run finishes. This module turns the options that name
 // them into fields of a spec, and `outcome.ts` reads their payload.
+import { declarationOf } from './declared.js';
 import { defined } from './options.js';
 import type { Outcome } from './outcome.js';
 import type { Policies } from './task-fields.js';
@@ -53,9 +54,9 @@ export function hooksFor(type: string, hooks: Hooks): Hooks {
   return isHook ? {} : hooks;
 }
 
-function definitionOf(option: string, hook: Hooks['onFinish']): Pick<Hook, 'type' | 'policies'> | undefined {
-  if (hook === undefined || hook === null) return undefined;
-  if (typeof hook === 'string' && hook) return { type: hook, policies: {} };
+function definitionOf(option: string, given: Hooks['onFinish']): Pick<Hook, 'type' | 'policies'> | undefined {
+  if (given === undefined || given === null) return undefined;
+  const hook = typeof given === 'string' ? { type: given, policies: {}, ...declarationOf(given) } : given;
   if (typeof hook !== 'object' || !hook.type || !hook.policies) {
     throw new TypeError(`${option} must be a task or the name of a task type; wrap a function with task()`);
   }
@@ -64,7 +65,7 @@ function definitionOf(option: string, hook: Hooks['onFinish']): Pick<Hook, 'type
       `${option}: the durable function ${hook.type} cannot be a hook; use a task() that submits it`,
     );
   }
-  const others = Object.entries(defined({ ...hook.policies, schema: hook.schema }))
+  const others = Object.entries(defined({ ...hook.policies, schema: Object(hook).schema }))
     .filter(([name, value]) => name !== 'queue' && name !== 'retries' && value !== null)
     .map(([name]) => name);
   if (others.length === 0) return hook;

@@ -32,7 +32,7 @@ export type {
   Flow,
   StepContext,
 } from './durable/index.js';
-export { Again, DTaskError, Fail, Retry, TaskFailed, TimedOut, WaitTimeout } from './errors.js';
+export { Again, BatchRefused, DTaskError, Fail, Retry, TaskFailed, TimedOut, WaitTimeout } from './errors.js';
 export type { FieldError, Reason } from './errors.js';
 export type { EventOptions, Events, MissedEvents, StatusEvent } from './events.js';
 export type { Hook } from './hooks.js';

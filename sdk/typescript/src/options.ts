@@ -1,7 +1,6 @@
 // Checks the options of a call, for programs whose types nobody has checked. No option is dropped silently.
 import { inspect } from 'node:util';
-import { POLICIES, TRACE_CONTEXT } from './task-fields.js';
-import { warnOnce } from './warn.js';
+import type { Policies } from './task-fields.js';
 
 /** The name of each option of a type. The compiler checks that none is missing. */
 export type Known<Options> = Record<Options extends unknown ? keyof Options : never, Shape>;
@@ -9,14 +8,13 @@ export type Known<Options> = Record<Options extends unknown ? keyof Options : ne
 /** `true` for any value, or an example of the array or object that the option takes. */
 type Shape = true | `[${string}]` | `{${string}}`;
 
-/** The options of a submit or a wait, which programs pass on to the later calls for that task. */
-const SHARED = { id: true, at: true, in: true, follow: true, signal: true, ...POLICIES, ...TRACE_CONTEXT };
-/** Calls that neither change nor select tasks, so that an ignored option does no harm. */
-const READS = /^(result|resultText|lastResult|wait|get|progress|runs|executions|steps|output|logs|tracing)$/;
-/** Calls that change one task. */
-const CHANGES = /^(cancel|trigger|retry|pause|resume|delete)$/;
-/** The options that a submit has applied. A later read with the same object ignores nothing. */
+/** The calls for a task that start no work, so that they ignore nothing if they get the options of its submit. */
+const LATER_CALLS =
+  /^(result|resultText|lastResult|wait|get|progress|runs|executions|steps|output|logs|cancel|pause|resume|delete)$/;
+/** The options that a submit has applied. */
 const submitted = new WeakSet<object>();
+/** The options whose entries a call adds to the declared ones. */
+const MERGED = ['require', 'prefer', 'tags'] as const;
 
 /**
  * Throws if `options` has an option that `call` does not take, or one of the wrong shape. An option that is
@@ -38,10 +36,10 @@ export function checkOptions(
     if (call === 'submit') submitted.add(options);
     if (value === undefined || alsoAccepted.includes(name)) continue;
     if (!Object.hasOwn(known, name)) {
-      const message = `${call}: unknown option ${name}; expected one of ${Object.keys(known).join(', ')}`;
-      if (!isShared(call, name, options, known)) throw new TypeError(message);
-      if (!(READS.test(call) && submitted.has(options))) warnIgnored(message);
-      continue;
+      if (submitted.has(options) && LATER_CALLS.test(call)) continue;
+      throw new TypeError(
+        `${call}: unknown option ${name}; expected one of ${Object.keys(known).join(', ')}`,
+      );
     }
     const shape = known[name]!;
     if (shape === true || value === null) continue;
@@ -52,18 +50,17 @@ export function checkOptions(
   }
 }
 
-/** Whether the unknown option `name` belongs to an object that also serves other calls. */
-function isShared(call: string, name: string, options: object, known: object): boolean {
-  if (call === 'Client' || call === 'Worker' || (name === 'timeout' && 'signal' in known)) return true;
-  const names = Object.keys(options);
-  if (call === 'run' || call === 'attempt') return name in SHARED;
-  if (READS.test(call)) return names.some((it) => it === 'run' || it in known || it in SHARED);
-  return name in SHARED && (CHANGES.test(call) || (call === 'list' && names.some((it) => it in known)));
-}
-
-/** Warns once about a harmless option that has no effect. */
-export function warnIgnored(message: string): void {
-  warnOnce('DTASK_OPTION_IGNORED', message, message);
+/** The options of `base`, overridden by those that `given` sets. `require`, `prefer` and `tags` are merged. */
+export function overlay<Options extends object>(
+  base: Policies | undefined,
+  given: Options | undefined,
+): Options {
+  const options: Policies = { ...defined(base), ...defined(given) };
+  for (const name of MERGED) {
+    const [under, over] = [base?.[name], options[name]];
+    if (under !== over && isRecord(under) && isRecord(over)) options[name] = { ...under, ...defined(over) };
+  }
+  return options as Options;
 }
 
 /** A copy without the properties that are `undefined`, so that they do not override a default. */

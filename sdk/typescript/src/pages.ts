@@ -1,7 +1,9 @@
 // Reads a list that the cluster returns one page at a time.
+import { DTaskError } from './errors.js';
 
-/** The items of all pages. It warns after the last one if some may be missing. */
+/** The items of all pages. It throws after the last one if some may be missing. `what` names the items. */
 export async function* pages<Item>(
+  what: string,
   read: (pageToken: string) => Promise<{ items: Item[]; nextPageToken: string; partial: boolean }>,
 ): AsyncGenerator<Item, void> {
   let next = '';
@@ -12,6 +14,11 @@ export async function* pages<Item>(
     next = page.nextPageToken;
     partial ||= page.partial;
   } while (next);
-  const detail = 'the list may be incomplete, because the history database is unavailable or behind';
-  if (partial) process.emitWarning(detail, { code: 'HISTORY_UNAVAILABLE' });
+  if (partial) throw incomplete(what);
+}
+
+/** The error for a response that is marked as partial. */
+export function incomplete(what: string, advice = 'try again when it has caught up'): DTaskError {
+  const detail = `cannot read all of ${what}, because the history database is unavailable or behind`;
+  return new DTaskError('HISTORY_UNAVAILABLE', detail, [], undefined, advice);
 }

@@ -33,7 +33,9 @@ export function encodeResult(value: unknown): Buffer {
     if (mayChange(value)) refuseChanges(changesOf(value), value, PLACE);
     return json;
   } catch (error) {
-    const problem = String(Object(error).message).slice(0, PROBLEM_MAX).replace(/[\r\n]+/g, ' ');
+    const problem = String(Object(error).message)
+      .slice(0, PROBLEM_MAX)
+      .replace(/[\r\n]+/g, ' ');
     return Buffer.concat([Buffer.from(`${INEXACT}${problem}\n`), json]);
   }
 }

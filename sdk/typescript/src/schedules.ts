@@ -6,7 +6,6 @@
 // same schedule at once.
 import type { CallOptions, Calls } from './calls.js';
 import { DTaskError, type Reason } from './errors.js';
-import { reviewSubmit } from './submit-warnings.js';
 import { wallClock } from './timers.js';
 import type { Draft } from './wire/message.js';
 import { TaskService as service, type Task, type TaskSpec } from './wire/schema.js';
@@ -21,7 +20,6 @@ export async function declareSchedule(calls: Calls, spec: Declared, options: Cal
   const isCurrent = await update(calls, spec, options).catch(ignore(...NOT_LIVE));
   if (isCurrent) return false;
   const accepted = await calls.ask(service.submitTask, { task: spec }, options).catch(ignore('ID_CONFLICT'));
-  if (accepted) reviewSubmit(spec, accepted);
   if (accepted?.created) return true;
   if (accepted && isCurrent === undefined) {
     // Without a history database, this status is all that the cluster remembers of an ended task.

@@ -1,7 +1,6 @@
 // Checks the options of a task, and converts them to the protocol's TaskSpec.
-import { warnIfDeclared } from './declared.js';
 import { hookFields } from './hooks.js';
-import { checkOptions, defined, warnIgnored, type Known } from './options.js';
+import { checkOptions, defined, type Known } from './options.js';
 import { BACKOFF, CRON, FIELDS, INTERVAL, POLICIES } from './task-fields.js';
 import type { Cron, Interval, Policies } from './task-fields.js';
 import { micros, millis, type Duration, type Moment } from './times.js';
@@ -16,10 +15,10 @@ export type When = { at: Moment } | { in: Duration } | Interval | Cron;
 const KINDS = { at: { at: true }, in: { in: true }, every: INTERVAL, cron: CRON } as const;
 const WHEN: Known<When> = { ...KINDS.at, ...KINDS.in, ...KINDS.every, ...KINDS.cron };
 
-/** Options that never ask for other fire times than a task has without them. */
-const HARMLESS = ['timezone', 'dstGap', 'dstFold', 'misfire', 'catchUp', 'jitter', 'pauseAfterFailures'];
-/** The values, as JSON, with which other options do not either. */
+/** The values, as JSON, that ask for the fire times that a task has without the option. */
 const NEUTRAL: Record<string, string> = { except: '[]', calendars: '[]', from: '"start"', maxRuns: '1' };
+/** The overlap policies that act on a later task with the same concurrency key. */
+const DEBOUNCES = /^(buffer[-_](one|latest)|(cancel|terminate)[-_]running)$/;
 
 /** Converts the values of a kind. The encoder checks those of the other kinds. */
 const CONVERT: Record<string, (value: any) => unknown> = {
@@ -47,12 +46,11 @@ export function checkWhen(call: string, when: unknown): When {
   if (!kind) throw new TypeError(`${call}: no time is given; pass one of at, in, every or cron`);
   if (second) throw new TypeError(`${call}: ${kind} and ${second} contradict each other; pass only one`);
   for (const [unused, value] of given) {
-    if (unused in KINDS || unused in KINDS[kind]) continue;
+    if (unused in KINDS || unused in KINDS[kind] || NEUTRAL[unused] === JSON.stringify(value)) continue;
     const kinds = Object.entries(KINDS).flatMap(([name, options]) => (unused in options ? [name] : []));
-    const needed = kinds.join(' or ');
-    if (!HARMLESS.includes(unused) && NEUTRAL[unused] !== JSON.stringify(value))
-      throw new TypeError(`${call}: ${unused} has no effect with ${kind}; remove it, or use ${needed}`);
-    warnIgnored(`${unused} has no effect without ${needed}; remove it, or use ${needed}`);
+    throw new TypeError(
+      `${call}: ${unused} has no effect with ${kind}; remove it, or use ${kinds.join(' or ')}`,
+    );
   }
   return Object.fromEntries(given.filter(([name]) => name in KINDS[kind])) as When;
 }
@@ -66,16 +64,14 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
   // The encoder would replace it, and different keys would become equal.
   if (policies.unique?.isWellFormed?.() === false)
     throw new TypeError(`task ${type}: unique has half of a surrogate pair; pass well-formed text`);
+  if (policies.unique && DEBOUNCES.test(policies.overlap ?? '')) {
+    const effect = `unique keeps the first input, so overlap ${policies.overlap} would never see a later one`;
+    throw new TypeError(`task ${type}: ${effect}; pass only one of them`);
+  }
   const spec: Draft<TaskSpec> = { type, payload };
   setFields(spec, policies, POLICIES);
-  if (spec.onFinish !== undefined || spec.onFailure !== undefined) {
+  if (spec.onFinish !== undefined || spec.onFailure !== undefined)
     Object.assign(spec, hookFields(`task ${type}`, policies));
-    const given = { queue: spec.hookQueue, retries: spec.hookRetries };
-    for (const hook of [policies.onFinish, policies.onFailure]) {
-      if (typeof hook === 'string')
-        warnIfDeclared(hook, given, given, 'the defaults of hookQueue and hookRetries');
-    }
-  }
   setFields(spec, policies.backoff, BACKOFF, 'backoff.');
   if (when && 'in' in when) spec.at = (wallClock() + millis(when.in)) * 1_000;
   else setFields(spec, when, WHEN);

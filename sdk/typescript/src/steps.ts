@@ -1,9 +1,9 @@
 // A task that is made of others, each of which begins when those before it have ended.
 import { sharedClient, type ScheduleOptions, type SubmitOptions } from './client.js';
-import { warnIfDeclared } from './declared.js';
+import { declarationOf } from './declared.js';
 import type { DTaskError } from './errors.js';
 import { checkInput } from './input.js';
-import { checkOptions, defined, warnIgnored } from './options.js';
+import { checkOptions, defined, overlay } from './options.js';
 import { specOf, type When } from './spec.js';
 import type { Submitted } from './submitted.js';
 import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
@@ -17,10 +17,10 @@ const LABELS = ['name', 'owner', 'tags'];
 /** The other options that only a whole task can have. */
 const OF_THE_WHOLE = Object.keys(POLICIES).filter((it) => !(it in STEP_POLICIES) && !LABELS.includes(it));
 
-export interface StepOptions<Name extends string> extends StepPolicies {
-  /** A step cannot have a hook. `null` leaves out the hook that its task declares. */
-  onFinish?: null;
-  onFailure?: null;
+/** A step cannot have the other options of a task, such as hooks. `null` leaves out one that its task declares. */
+type LeftOut = { [Name in Exclude<keyof Policies, keyof StepPolicies | 'name' | 'owner' | 'tags'>]?: null };
+
+export interface StepOptions<Name extends string> extends StepPolicies, LeftOut {
   /** Steps that must have ended first. */
   after?: Name[];
 }
@@ -40,31 +40,25 @@ export class Steps<Name extends string = never> {
     input: Input,
     given: StepOptions<Name> = {},
   ): Steps<Name | Next> {
-    if (typeof type !== 'string' && type.durable) {
+    const own = typeof type === 'string' ? { type, schema: undefined, ...declarationOf(type) } : type;
+    if (own.durable) {
       const advice = 'submit it by itself, and order it with afterTask';
-      throw new TypeError(`step ${name}: the durable function ${type.type} cannot be a step; ${advice}`);
+      throw new TypeError(`step ${name}: the durable function ${own.type} cannot be a step; ${advice}`);
     }
     const { after, ...options } = defined(given);
-    const own = typeof type === 'string' ? { type, policies: {}, schema: undefined } : type;
-    const policies: Policies = { ...own.policies, ...options };
-    if (typeof type === 'string')
-      warnIfDeclared(type, options, STEP_POLICIES, "the workflow's inherited options or the defaults");
-    const whole = OF_THE_WHOLE.find(
-      (option) => (policies[option as keyof Policies] ?? undefined) !== undefined,
-    );
-    if (whole === 'onFinish' || whole === 'onFailure') {
-      const advice = `pass { ${whole}: null } to add(), and the hook to submit() or schedule()`;
-      throw new TypeError(`step ${name}: a step cannot have a hook; ${advice}`);
+    const policies: Record<string, unknown> = overlay(own.policies, options);
+    for (const option of [...OF_THE_WHOLE, ...LABELS.filter((it) => it in options)]) {
+      if ((policies[option] ?? null) !== null) {
+        const what = option === 'onFinish' || option === 'onFailure' ? 'a hook' : `the option ${option}`;
+        const advice = `pass { ${option}: null } to add(), and ${what} to submit() or schedule()`;
+        throw new TypeError(`step ${name}: a step cannot have ${what}; ${advice}`);
+      }
+      delete policies[option];
     }
-    if (whole)
-      throw new TypeError(`step ${name}: ${whole} is not a step option; pass it to submit() or schedule()`);
     checkOptions(`step ${name}`, given, { ...STEP_POLICIES, after: '["first"]' }, [
-      'onFinish',
-      'onFailure',
+      ...OF_THE_WHOLE,
       ...LABELS,
     ]);
-    for (const label of LABELS.filter((it) => it in options))
-      warnIgnored(`task ${own.type}: ${label} has no effect on a step; pass it to submit() or schedule()`);
     const place = { type: own.type, name: 'input', step: name };
     const payload = serialize(input, place);
     const step = { ...specOf(own.type, payload, policies), name, after };

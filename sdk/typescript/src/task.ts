@@ -189,6 +189,16 @@ export function task(
   run: Run<unknown, unknown>,
   options: TaskOptions & { schema?: StandardSchemaV1 } = {},
 ): Task<unknown, unknown> {
+  return define(type, run, options, false);
+}
+
+/** Checks and records the definition of a plain or a durable task type. */
+export function define(
+  type: string,
+  run: Run<unknown, unknown>,
+  options: TaskOptions & { schema?: StandardSchemaV1 },
+  isDurable: boolean,
+): Task<unknown, unknown> {
   // The options of a submit work as defaults too, although the types do not offer them.
   checkOptions(`task ${type}`, options, TASK, SUBMIT_ONLY);
   const { client, schema, retryOn, noRetryOn, ...policies } = options;
@@ -199,6 +209,6 @@ export function task(
       throw new TypeError(`task ${type}: ${name} must list error classes, such as [TypeError]`);
     }
   }
-  declare({ type, policies });
+  declare(type, policies, isDurable);
   return new Task(type, run, policies, client, schema, { retryOn, noRetryOn });
 }

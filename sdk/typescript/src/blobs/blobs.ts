@@ -2,7 +2,6 @@
 import { constants } from 'node:buffer';
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
-import { warnIgnored } from '../options.js';
 import { performance, sleep } from '../timers.js';
 import { abortable, forEachLimited } from '../waiting.js';
 import { outcomes, referenceIn, referenceTo } from './references.js';
@@ -31,10 +30,9 @@ export class Blobs {
       store !== null &&
       ![store.put, store.get].every((it) => typeof it === 'function')
     ) {
-      warnIgnored(
-        'the option store is ignored, because it lacks put or get; for a folder, pass new FolderStore(path)',
+      throw new TypeError(
+        'the option store must have the methods put and get; for a folder, pass new FolderStore(path)',
       );
-      store = undefined;
     }
     const folder = store === undefined && process.env['DTASK_STORE'];
     this.store = folder ? new FolderStore(folder) : (store ?? undefined);

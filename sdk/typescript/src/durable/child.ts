@@ -1,12 +1,12 @@
 // Children and compensations of a durable function: their types, and their form in a journal write.
 import { inspect } from 'node:util';
 import type { Blobs } from '../blobs/blobs.js';
-import { warnIfDeclared } from '../declared.js';
+import { declarationOf } from '../declared.js';
 import type { OutputOf } from '../drafts.js';
 import { USE_STORE } from '../errors.js';
 import { checkInput } from '../input.js';
 import type { Json } from '../json.js';
-import { checkOptions, defined, type Known } from '../options.js';
+import { checkOptions, overlay, type Known } from '../options.js';
 import { specOf } from '../spec.js';
 import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from '../task-fields.js';
 import type { Task } from '../task.js';
@@ -95,9 +95,9 @@ export class ChildTask {
   /** The encoded `TaskSpec`, without a payload. */
   spec(): Buffer {
     checkOptions(this.#call, this.#options, CHILD, NOT_FOR_CHILDREN);
-    if (!this.#task) warnIfDeclared(this.type, { name: null, ...this.#options });
+    const declared = this.#task ?? declarationOf(this.type);
     // As for a workflow step, a declared display name applies only when the task is submitted by itself.
-    const given = { ...this.#task?.policies, name: null, ...defined(this.#options) };
+    const given = overlay(declared?.policies, { name: null, ...this.#options });
     const policies = Object.fromEntries(Object.entries(given).filter((it) => (it[1] ?? null) !== null));
     const refused = NOT_FOR_CHILDREN.find((option) => option in policies);
     if (refused) {
@@ -105,7 +105,7 @@ export class ChildTask {
         `${this.#call}: a child or compensation cannot have the option ${refused}; pass { ${refused}: null }`,
       );
     }
-    const durable = this.#task?.durable ? true : undefined;
+    const durable = declared?.durable ? true : undefined;
     return TaskSpec.encode({ ...specOf(this.type, Buffer.alloc(0), policies), payload: undefined, durable });
   }
 

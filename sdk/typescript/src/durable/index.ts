@@ -10,7 +10,7 @@ import type {
   Winner,
 } from './child.js';
 import type { Json } from '../json.js';
-import { task, type Context, type Task, type TaskOptions } from '../task.js';
+import { define, type Context, type Task, type TaskOptions } from '../task.js';
 import type { Duration } from '../times.js';
 
 /**
@@ -179,7 +179,7 @@ export function durable(type: string, run: unknown, options?: TaskOptions): Task
   const refuse = () => {
     throw needsScheduler(type);
   };
-  return Object.assign(task<unknown, unknown>(type, refuse, options), { durable: run });
+  return Object.assign(define(type, refuse, options ?? {}, true), { durable: run });
 }
 
 /** The error for running a durable function without a cluster. */

@@ -77,7 +77,7 @@ export async function* readJournal(
 ): AsyncGenerator<JournalChange, void> {
   checkOptions('journal', options, { run: true, ...CALL });
   const { run, signal } = options;
-  const changes = pages(async (pageToken) => {
+  const changes = pages(`the journal of task ${taskId}`, async (pageToken) => {
     const request = { taskId, run, pageToken, pageSize: 1_000 };
     const page = await calls.ask(service.listJournal, request, { signal });
     return { ...page, items: page.changes };

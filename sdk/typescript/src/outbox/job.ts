@@ -1,24 +1,38 @@
 // The handle of a task in the outbox, which waits for its row to be relayed before it asks the cluster.
-import type { Client, ResultOptions } from '../client.js';
+import type { CallOptions } from '../calls.js';
+import { callsOf, type Client, type ResultOptions } from '../client.js';
 import { DTaskError, WaitTimeout } from '../errors.js';
 import { Submitted } from '../submitted.js';
 import { performance, sleep } from '../timers.js';
 import { millis } from '../times.js';
+import type { Progress } from '../views.js';
+import { TaskService as service, TaskSpec } from '../wire/schema.js';
+import { mayBeOf } from './review.js';
 
 /** The first and the longest pause, in milliseconds, between two looks at the row. */
 const [PAUSE_MIN, PAUSE_MAX] = [20, 500];
 /** A look that takes longer is repeated. */
 const LOOK_MAX = 30_000;
+const MISSING = 'its transaction was rolled back, another task held its unique key, or it was deleted';
 
 /** Finds a task's row. One whose transaction is still open counts as a row without an error. */
-export type Locate = (signal?: AbortSignal) => Promise<{ error: string | null } | undefined>;
+export type Locate = (signal?: AbortSignal) => Promise<{ error: string | null } | 'rolled back' | undefined>;
 
 export class OutboxJob<Output> extends Submitted<Output> {
+  readonly #client: Client;
   readonly #locate: Locate;
+  /** The encoded task, if the application has chosen its id, which an earlier task may therefore have. */
+  readonly #spec: Buffer | undefined;
 
-  constructor(client: Client, id: string, locate: Locate) {
+  constructor(client: Client, id: string, locate: Locate, spec: Buffer | undefined) {
     super(client, { id, created: true });
-    this.#locate = locate;
+    [this.#client, this.#locate, this.#spec] = [client, locate, spec];
+  }
+
+  override async progress<Data = unknown>(options?: CallOptions): Promise<Progress<Data> | undefined> {
+    if (this.#spec && (await this.#locate(options?.signal))) return undefined;
+    await this.#checkIdentity(options?.signal);
+    return super.progress<Data>(options);
   }
 
   override result(options?: ResultOptions): Promise<Output> {
@@ -43,6 +57,7 @@ export class OutboxJob<Output> extends Submitted<Output> {
         (error: unknown) => (error === limit.reason ? { error: null } : Promise.reject(error)),
       );
       if (!row) break;
+      if (row === 'rolled back') throw this.#notFound('its transaction was rolled back');
       if (row.error !== null) throw this.#notFound(`its row in the outbox was refused: ${row.error}`);
       if (left() === 0) {
         const advice = 'commit its transaction, and run a worker with the option `outbox`';
@@ -50,15 +65,22 @@ export class OutboxJob<Output> extends Submitted<Output> {
       }
       await sleep(Math.min(pause, left()), undefined, { signal }).catch(() => signal?.throwIfAborted());
     }
-    return read(timeout === undefined ? options : { ...options, signal, timeout: left() }).catch(
-      (error: unknown) => {
-        if (!(error instanceof DTaskError && error.reason === 'NOT_FOUND') || options.run !== undefined)
-          throw error;
-        throw this.#notFound(
-          'its transaction was rolled back, another task held its unique key, or it was deleted',
-        );
-      },
-    );
+    const rest = timeout === undefined ? options : { run: options.run, signal, timeout: left() };
+    try {
+      await this.#checkIdentity(signal);
+      return await read(rest as ResultOptions);
+    } catch (error) {
+      if (!(error instanceof DTaskError && error.reason === 'NOT_FOUND') || options.run !== undefined)
+        throw error;
+      throw this.#notFound(MISSING);
+    }
+  }
+
+  /** A row can disappear without creating a task, and its id then still names an earlier one. */
+  async #checkIdentity(signal: AbortSignal | undefined): Promise<void> {
+    if (!this.#spec) return;
+    const task = await callsOf(this.#client).ask(service.getTask, { id: this.id }, { signal });
+    if (!mayBeOf(task, TaskSpec.decode(this.#spec))) throw this.#notFound(MISSING);
   }
 
   #notFound(cause: string): DTaskError {

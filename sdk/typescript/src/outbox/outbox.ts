@@ -5,6 +5,7 @@ import { hasSchema, nameOf, oneOff, refusal, type AnyType, type TypeOf } from '.
 import { DTaskError } from '../errors.js';
 import type { Json } from '../json.js';
 import { checkOptions, type Known } from '../options.js';
+import { STEP_KEY, callerId, namespaceError, successorError, unnamedNamespace } from '../submit-checks.js';
 import type { Submitted } from '../submitted.js';
 import { millis, type Duration } from '../times.js';
 import { drive, isThenable, settled, type Steps } from '../waiting.js';
@@ -19,8 +20,8 @@ import type { PostgresClient, PostgresPool, SqliteDatabase } from './table.js';
 const PAYLOAD_MAX = 1 << 20;
 /** A row must fit in one batch with the rest of its claim. */
 const SPEC_MAX = 3 << 19;
-/** The ids that the cluster accepts: its own syntax, and the idempotency key of a durable step. */
-const [ID, STEP_KEY] = [/^(?=.{1,128}$)([a-z0-9][a-z0-9-]{0,31}\/)?[A-Za-z0-9][\w.:-]*$/, /.:\d+:.+@./];
+/** The cluster's rule for an id that is not the idempotency key of a durable step. */
+const ID = /^(?=.{1,128}$)([a-z0-9][a-z0-9-]{0,31}\/)?[A-Za-z0-9][\w.:-]*$/;
 /** The cluster's rule for a type, queue, name or owner. */
 const NAME = /^(?!\s)[^\p{Cc}\uFEFF]{0,128}(?<!\s)$/u;
 
@@ -44,7 +45,7 @@ export interface Prepared<Output = unknown> {
 }
 
 /** A row to insert. `taskId` is `id` with the process's namespace. */
-type NewRow = { id: string; taskId: string; spec: Buffer };
+type NewRow = { id: string; taskId: string; spec: Buffer; isIdChosen: boolean };
 
 /** The parts of an outbox that a worker needs for its relay. */
 export let relaySettingsOf: (outbox: Outbox) => RelaySettings;
@@ -131,11 +132,13 @@ export class Outbox {
       const [inserted] = (await connection.query(INSERT.postgres, [row.taskId, row.spec, transaction])).rows;
       if (!inserted) throw noTransaction();
       const { table } = this.#settings;
-      return this.#job(row, async (signal) =>
-        (await table.isOpen(transaction, signal))
+      return this.#job(row, async (signal) => {
+        const status = await table.statusOf(transaction, signal);
+        if (status === 'aborted') return 'rolled back';
+        return status === 'in progress'
           ? { error: null }
-          : table.find(BigInt(inserted.seq), row.taskId, signal),
-      );
+          : table.find(BigInt(inserted.seq), row.taskId, signal);
+      });
     });
   }
 
@@ -183,8 +186,8 @@ export class Outbox {
     );
   }
 
-  #job({ id }: NewRow, locate: Locate): Submitted {
-    return new OutboxJob(this.#client(), id, locate);
+  #job({ id, spec, isIdChosen }: NewRow, locate: Locate): Submitted {
+    return new OutboxJob(this.#client(), id, locate, isIdChosen ? spec : undefined);
   }
 
   *#rowOf(type: AnyType, input: unknown, options: SubmitOptions, generatedId: string): Steps<NewRow> {
@@ -201,6 +204,9 @@ export class Outbox {
     const place = { type: nameOf(type), name: 'input' };
     const draft = Object.assign(oneOff('submit', type, input, place, options), { id: taskId });
     checkFields(draft);
+    const selected = unnamedNamespace(draft);
+    if (selected) throw namespaceError(draft, selected);
+    if (taskId === callerId()) throw successorError({ type: place.type });
     const error = hasSchema(type) && (yield* settled(refusal(type, input, place, draft)));
     if (error) throw error;
     const task = yield* settled(callsOf(this.#client()).blobs.offload(draft, options.signal));
@@ -213,7 +219,7 @@ export class Outbox {
     const payloads = [task, ...(task.steps ?? [])].reduce((sum, it) => sum + (it.payload?.length ?? 0), 0);
     check('input', payloads, task.broadcast ? BROADCAST_MAX : PAYLOAD_MAX);
     check('definition', spec.length, SPEC_MAX);
-    return { id, taskId, spec };
+    return { id, taskId, spec, isIdChosen: id !== generatedId };
   }
 }
 

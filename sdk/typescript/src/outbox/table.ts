@@ -175,10 +175,12 @@ export class Table {
     return (await this.#query(sql, [taskId], signal))[0];
   }
 
-  /** Whether the PostgreSQL transaction with this id is still open. */
-  async isOpen(transaction: string, signal?: AbortSignal): Promise<boolean> {
-    const [{ status }] = await this.#query('SELECT txid_status($1) AS status', [transaction], signal);
-    return status === 'in progress';
+  /** The status of the PostgreSQL transaction with this id, or `null` if it is too old. */
+  async statusOf(
+    transaction: string,
+    signal?: AbortSignal,
+  ): Promise<'in progress' | 'committed' | 'aborted' | null> {
+    return (await this.#query('SELECT txid_status($1) AS status', [transaction], signal))[0].status;
   }
 
   async #query(sql: string, values: unknown[], signal?: AbortSignal): Promise<any[]> {

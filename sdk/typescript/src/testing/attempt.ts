@@ -29,6 +29,8 @@ import type { Warn } from '../worker/durable/warnings.js';
 import { Scope } from '../worker/scope.js';
 import { STOP_GRACE } from '../worker/timings.js';
 import type { Writes } from '../worker/durable/writes.js';
+import { isolated } from './isolation.js';
+import { MemoryCluster } from './memory-cluster.js';
 
 /** Every attempt has a higher one, as in a cluster. */
 let token = 0;
@@ -207,7 +209,9 @@ export async function runAssignment(
   });
   const capture = new Capture(options);
   try {
-    capture.open();
+    // The handler inherits the async context in which its capture is opened.
+    const cluster = new MemoryCluster('a test without a scheduler');
+    isolated(cluster.answer.bind(cluster), () => capture.open());
     const context = new AttemptContext(tried);
     const scope = new Scope(capture, tried, () => {}, console.error);
     const replay = writes && new Replay(task, scope, writes, blobs, warn);

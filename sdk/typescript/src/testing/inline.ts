@@ -1,7 +1,7 @@
 // Replaces the cluster for every client of this process, so that a test of an application needs no scheduler.
 import { withValue } from '../blobs/references.js';
 import type { Store } from '../blobs/store.js';
-import { testing } from '../calls.js';
+import { testing } from '../diversion.js';
 import { splitError } from '../error-class.js';
 import { checkMiddleware, type Middleware } from '../middleware.js';
 import { checkOptions } from '../options.js';

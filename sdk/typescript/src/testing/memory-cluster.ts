@@ -28,7 +28,7 @@ export class MemoryCluster {
 
   /** Without a runner, nothing runs. */
   constructor(
-    readonly mode: 'inline' | 'capture',
+    readonly mode: 'inline' | 'capture' | 'a test without a scheduler',
     readonly runner?: Runner,
   ) {}
 

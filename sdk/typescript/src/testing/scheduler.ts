@@ -7,11 +7,12 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Store } from '../blobs/store.js';
 import type { Middleware } from '../middleware.js';
-import { checkOptions, warnIgnored, type Known } from '../options.js';
+import { checkOptions, type Known } from '../options.js';
 import type { Runnable } from '../task.js';
 import { clearTimeout, setTimeout, sleep } from '../timers.js';
 import { date, micros, millis, type Duration, type Moment } from '../times.js';
 import { Worker } from '../worker/worker.js';
+import { divertTo, isolated } from './isolation.js';
 
 /** How long it may take to begin, in milliseconds. */
 const BEGIN_MAX = 30_000;
@@ -53,12 +54,15 @@ export interface Scheduler {
   stop(): Promise<void>;
 }
 
-/** Starts a scheduler. It ends with `stop`, or with this process. */
+/**
+ * Starts a scheduler. It ends with `stop`, or with this process. Until then, it replaces the cluster of the
+ * environment for all clients and new workers, and any cluster for the clients and handlers of `tasks`.
+ */
 export async function startScheduler(given: SchedulerOptions = {}): Promise<Scheduler> {
   checkOptions('startScheduler', given, SCHEDULER);
   const { binary, nodes = 1, clock, tasks, middleware = [], store } = given;
   if (middleware.length > 0 && !tasks)
-    warnIgnored('startScheduler: middleware has no effect without tasks; pass it to your Worker');
+    throw new TypeError('startScheduler: middleware has no effect without tasks; pass it to your Worker');
   const program = binary ?? (process.env['DTASK_BIN'] || 'dtask');
   const dir = await mkdtemp(join(tmpdir(), 'dtask-test-'));
   const options = ['--dir', dir, '--nodes', String(nodes), '--workers', '0'];
@@ -71,8 +75,10 @@ export async function startScheduler(given: SchedulerOptions = {}): Promise<Sche
   const kill = () => child.kill('SIGKILL');
   process.once('exit', kill);
   let worker: Worker | undefined;
+  let restore: (() => void) | undefined;
   const stop = async () => {
     await worker?.stop().catch(() => {});
+    restore?.();
     process.off('exit', kill);
     kill();
     await ended.catch(() => {});
@@ -98,9 +104,10 @@ export async function startScheduler(given: SchedulerOptions = {}): Promise<Sche
     await Promise.race([listens, failed]);
     failed.catch(() => {});
     const [servers, page] = [found.map(({ grpc }) => grpc), found[0]!.http];
+    restore = divertTo(servers, tasks ?? []);
     if (tasks) {
       worker = new Worker({ servers, tasks, middleware, store, drainTimeout: '1s' });
-      await Promise.race([connected(page), worker.run(), failed]);
+      await Promise.race([connected(page), isolated(servers, () => worker!.run()), failed]);
     }
     clearTimeout(timer);
     const skip = async (to: Duration | Date) => {

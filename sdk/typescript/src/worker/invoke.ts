@@ -112,8 +112,8 @@ async function loadValues(attempt: Attempt, blobs: Blobs): Promise<void> {
 function mismatch({ type, durable }: Runnable): Fail {
   return new Fail(
     durable
-      ? `${type} is a durable function, but the task is not durable; submit it with the result of durable() ` +
-          'instead of its name, or with `dtask submit --durable`. It cannot be a hook or a workflow step'
+      ? `${type} is a durable function, but the task is not durable; submit the result of durable(), ` +
+          'or use `dtask submit --durable`. It cannot be a hook or a workflow step'
       : `the task is durable, but ${type} is a plain function; define it with durable(), or submit it without \`durable\``,
   );
 }

@@ -2,7 +2,7 @@
 import type { Calls } from '../../calls.js';
 import { callsOf, sharedClient, type Client } from '../../client.js';
 import type { DurableRun } from '../../durable/index.js';
-import { Again, DTaskError } from '../../errors.js';
+import { Again } from '../../errors.js';
 import type { Middleware } from '../../middleware.js';
 import { checkOptions, type Known } from '../../options.js';
 import { pages } from '../../pages.js';
@@ -90,7 +90,7 @@ export async function check(options: CheckOptions): Promise<Checked> {
 }
 
 async function* unfinishedRuns(calls: Calls, type: string): AsyncGenerator<[Task, Run]> {
-  const tasks = pages(async (pageToken) => {
+  const tasks = pages(`the tasks of type ${type}`, async (pageToken) => {
     const page = await calls.ask(service.listTasks, {
       type,
       status: UNFINISHED,
@@ -98,15 +98,15 @@ async function* unfinishedRuns(calls: Calls, type: string): AsyncGenerator<[Task
       pageSize,
       pageToken,
     });
-    return { ...complete(page, `the tasks of type ${type}`), items: page.tasks };
+    return { ...page, items: page.tasks };
   });
   for await (const task of tasks) {
     if (!task.durable || !task.lastRun) continue;
     const all = async (pageToken: string) => {
       const page = await calls.ask(service.listRuns, { taskId: task.id, pageSize, pageToken });
-      return { ...complete(page, `the runs of task ${task.id}`), items: page.runs };
+      return { ...page, items: page.runs };
     };
-    for await (const run of task.runsCount > 1 ? pages(all) : [task.lastRun]) {
+    for await (const run of task.runsCount > 1 ? pages(`the runs of task ${task.id}`, all) : [task.lastRun]) {
       if (UNFINISHED.includes(run.status)) yield [task, run];
     }
   }
@@ -114,9 +114,9 @@ async function* unfinishedRuns(calls: Calls, type: string): AsyncGenerator<[Task
 
 /** Rebuilds a journal from its changes. Returns nothing if the run is ending, because it is never replayed. */
 async function journalOf(calls: Calls, taskId: string, run: number): Promise<JournalEntry[] | undefined> {
-  const changes = pages(async (pageToken) => {
+  const changes = pages(`the journal of task ${taskId}`, async (pageToken) => {
     const page = await calls.ask(service.listJournal, { taskId, run, pageSize, pageToken });
-    return { ...complete(page, `the journal of task ${taskId}`), items: page.changes };
+    return { ...page, items: page.changes };
   });
   const entries = new Map<string, JournalEntry>();
   for await (const { name, kind, action, value, error, errorClass, childId, ...change } of changes) {
@@ -142,13 +142,6 @@ async function journalOf(calls: Calls, taskId: string, run: number): Promise<Jou
     }
   }
   return [...entries.values()];
-}
-
-/** An incomplete list would let the check pass for the wrong reason. */
-function complete<Page extends { partial: boolean }>(page: Page, what: string): Page {
-  if (!page.partial) return page;
-  const detail = `cannot check ${what}, because the history database is unavailable or behind`;
-  throw new DTaskError('HISTORY_UNAVAILABLE', detail, [], undefined, 'try again when it has caught up');
 }
 
 function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAssignment {

@@ -15,6 +15,7 @@ import { escapeName } from '../../worker/durable/names.js';
 import { Worker, writesOf } from '../../worker/worker.js';
 import { STARTED } from '../../worker/durable/entries.js';
 import type { Write } from '../../worker/durable/writes.js';
+import { isolated } from '../isolation.js';
 import { connected, startScheduler, type Scheduler } from '../scheduler.js';
 
 /** A scenario may have this many attempts and writes, including those of its children. */
@@ -109,7 +110,7 @@ export async function explore<Input, Output, Parsed = Input>(
   const tasks = [task, ...(options.tasks ?? []).filter((it) => it !== task)];
   const timeout = millis(options.timeout ?? '60s');
   const policies = Object.fromEntries(Object.entries(task.policies).filter(([it]) => !DROPPED.includes(it)));
-  const isolated: typeof task = Object.create(task, { policies: { value: policies } });
+  const standalone: typeof task = Object.create(task, { policies: { value: policies } });
   const given = Array.isArray(events) ? events : Object.entries(events);
   const scheduler = await startScheduler({ clock: new Date(), store, ...(binary && { binary }) });
   const client = new Client(scheduler);
@@ -129,7 +130,7 @@ export async function explore<Input, Output, Parsed = Input>(
     const writes = writesOf(worker);
     const send = writes.send.bind(writes);
     writes.send = (write) => trials.at(-1)!.write(write, send);
-    await Promise.race([connected(scheduler.page), worker.run()]);
+    await Promise.race([connected(scheduler.page), isolated(servers, () => worker!.run())]);
 
     const scenarios: Scenario<Json<Output>>[] = [];
     const faults: Fault[] = [{ fault: 'none', at: '' }];
@@ -139,7 +140,7 @@ export async function explore<Input, Output, Parsed = Input>(
       const skipsSleeps = scenarios.length === 1 && scenarios[0]!.status === 'succeeded';
       const trial = new Trial(client, id, fault, { tasks, events: [...given], maxScenarios, skipsSleeps });
       trials.push(trial);
-      await client.submit(isolated, input, { id, retain: 'forever' });
+      await client.submit(standalone, input, { id, retain: 'forever' });
       const scenario = (await trial.finish(scheduler, timeout)) as Scenario<Json<Output>>;
       if (fault.fault === 'none') {
         if (scenario.status === 'stuck')

@@ -1,10 +1,11 @@
 // Replays a loop, whose journal keeps only the current iteration.
 import { Done } from '../../durable/index.js';
 import { valueOf } from '../../results.js';
-import { encode, serialize, type Place } from '../../values.js';
+import { encode, mayChange, serialize, type Place } from '../../values.js';
 import type { Engine } from './engine.js';
 import { placeOf, read } from './entries.js';
 import { ofEncoded } from './fingerprint.js';
+import type { Halts } from './halts.js';
 import { optionsOf } from './options.js';
 import { Level } from './reader.js';
 import type { Tasks } from './tasks.js';
@@ -35,7 +36,7 @@ export async function loop(
   if (resumed) reader.compare(call, input, resumed);
   // The later entries still descend from the recorded initial state.
   const fingerprint = resumed ? (resumed.fingerprint ?? 0) : input;
-  let state = resumed ? valueOf(resumed.value) : copyOf(initial, place);
+  let state = resumed ? valueOf(resumed.value) : copyOf(halts, initial, place, below.length > 0);
   const outer = reader.level;
   // A call that is made right beside this one must overlap it, instead of becoming part of its body.
   await Promise.resolve();
@@ -65,12 +66,16 @@ export async function loop(
 
 /**
  * The body's parameter has the type `Json<State>`, and the body may change it although `initial` is a constant
- * that all runs share. A state that cannot be encoded is passed as it is, because it is never recorded.
+ * that all runs share. A state that cannot be encoded is passed as it is, because it is never recorded. An inexact
+ * one is refused, unless the journal shows that the loop has already begun with it.
  */
-function copyOf(initial: unknown, place: Place): unknown {
+function copyOf(halts: Halts, initial: unknown, place: Place, hasBegun: boolean): unknown {
+  let json: Buffer;
   try {
-    return valueOf(encode(initial, place));
+    json = serialize(initial, place);
   } catch {
     return initial;
   }
+  if (!hasBegun && mayChange(initial)) halts.orFail(() => encode(initial, place));
+  return valueOf(json);
 }

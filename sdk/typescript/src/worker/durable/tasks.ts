@@ -126,7 +126,10 @@ export class Tasks {
   resultOf({ name, state, value, errorClass, childNumber }: Entry, type: string): unknown {
     if (state === 'succeeded') {
       const { taskId } = this.#engine.scope.attempt.assignment;
-      return resultOf(value, { id: childNumber ? childId(taskId, childNumber) : `${name} of ${taskId}`, type });
+      return resultOf(value, {
+        id: childNumber ? childId(taskId, childNumber) : `${name} of ${taskId}`,
+        type,
+      });
     }
     if (state === 'failed' || state === 'cancelled') {
       const [id = '', ...lines] = Buffer.from(value).toString().split('\n');
