@@ -1,5 +1,5 @@
 // DTask's TypeScript SDK. Usage: `with_dtask.mjs work CONCURRENCY` or `with_dtask.mjs submit LOAD TASKS`.
-import { Client, Submitted, Worker, task } from "dtask";
+import { Client, Worker, task } from "dtask";
 import { run } from "./workload.mjs";
 
 const [role, count] = process.argv.slice(2);
@@ -11,10 +11,7 @@ if (role === "work") {
   const client = new Client();
   await run(
     (number) => client.submit(echo, { number }),
-    async (numbers) => {
-      const inputs = numbers.map((number) => ({ number }));
-      return (await client.submitMany(echo, inputs)).filter((it) => it instanceof Submitted);
-    },
+    (numbers) => client.submitMany(echo, numbers.map((number) => ({ number }))),
     (accepted) => accepted.result({ timeout: "60s" }),
   );
 }

@@ -1,7 +1,5 @@
 // The background jobs of a photo library. A scan imports files, and each import fans out to other queues.
-import { Client, DTaskError, configure, task, type Outcome } from "dtask";
-
-configure({ exactValues: true });
+import { Client, task, type Outcome } from "dtask";
 
 /** These stand in for the disk and the database. */
 export const files = ["beach.jpg", "broken.jpg", "city.jpg"];
@@ -36,14 +34,12 @@ const metadata = task("metadata", ({ file }: { file: string }) => file.length, {
 export const scan = task(
   "scan",
   async (folder: string, { progress }) => {
-    const results = await client.submitBatch(
+    await client.submitBatch(
       files.flatMap((file) => [
         { type: thumbnail, input: file, unique: `${folder}/${file}` },
         { type: metadata, input: { file }, priority: 7 },
       ]),
     );
-    const refused = results.find((it) => it instanceof DTaskError);
-    if (refused) throw refused;
     progress(100, "queued", { files: files.length });
     return files.length;
   },

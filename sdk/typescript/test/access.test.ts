@@ -60,6 +60,12 @@ test('access files open a closed cluster, as far as their roles reach', { timeou
       /rejected this worker: the worker's access token does not allow task type other/,
     );
 
+    const inShop = join(folder, 'shop.access');
+    dtask('token', 'create', 'shop', '--role', 'submit', '--namespace', 'shop', '--out', inShop, ...admin);
+    assert.equal((await new Client({ access: inShop }).submit('idle', 1, { id: 'shop/1' })).id, '1');
+    for (const access of [inShop, ci])
+      await assert.rejects(new Client({ access }).submit('idle', 1, { id: 'order/1' }), /namespace order/);
+
     // One token's quota covers the streams of many processes: their results need no further call.
     const clients = Array.from({ length: 40 }, () => new Client({ access: ci }));
     // An idle stream closes after 2 s, and 40 TLS handshakes can occupy an unoptimized node for longer.

@@ -15,7 +15,9 @@ interface IntendedBreak {
 }
 
 /** The changes since the previous release that break programs on purpose. Empty the list after a release. */
-const INTENDED: IntendedBreak[] = [];
+const INTENDED: IntendedBreak[] = [
+  { change: /submitMany|submitBatch/, changelog: 'Catch `BatchRefused` and read its `outcomes`' },
+];
 
 /** The changes that are not intended, and the intended breaks that are stale or not in the changelog. */
 function problemsOf(changes: string[], intended: IntendedBreak[], changelog: string): string[] {

@@ -1,5 +1,4 @@
 // Compares the cost of writing and reading a payload with plain JSON: `check node dist/bench-values.js`.
-import { configure } from 'dtask';
 import { codec } from './codec.js';
 
 const PAIRS = 2_001;
@@ -47,7 +46,6 @@ function compare(name: string, before: () => unknown, now: () => unknown, repeat
   console.log(`${name}: ${quartile('cost', 2)} µs, ${quartile('ratio', 2)} times plain JSON (${spread})`);
 }
 
-configure({ exactValues: true });
 // An application has payloads of many shapes, which keeps the compiler from specializing the check for one.
 for (let shape = 0; shape < 100; shape++) codec.encode({ [`key${shape}`]: [shape, 0.5, 'text', {}] }, place);
 for (const { name, value, repeats } of payloads) {
@@ -61,7 +59,7 @@ for (const { name, value, repeats } of payloads) {
   compare(
     `read ${name}`,
     () => codec.plain.decode(bytes),
-    () => codec.decode(bytes, place),
+    () => codec.decode(bytes),
     repeats,
   );
 }

@@ -16,9 +16,7 @@ const nothing = task('nothing', () => {
 const scheduler = await startScheduler({ nodes: 3 });
 const client = new Client(scheduler);
 for (let left = count; left > 0; left -= BATCH) {
-  const accepted = await client.submitMany(nothing, Array(Math.min(left, BATCH)).fill(undefined));
-  const refused = accepted.find((it) => it instanceof Error);
-  if (refused) throw refused;
+  await client.submitMany(nothing, Array(Math.min(left, BATCH)).fill(undefined));
 }
 console.log(`${count} tasks are queued; starting one worker process with ${slots} slots`);
 

@@ -10,7 +10,6 @@ import { Client, DTaskError, FolderStore, StoreError, Worker, durable, steps, ta
 import type { Outcome, Runnable, Steps, Store, Submitted, Task } from 'dtask';
 import { capture, check, explore, inline, run, startScheduler, type Scheduler } from 'dtask/testing';
 import { temporary, until } from './kit.js';
-import { warningsOf } from './warnings.js';
 
 const MIB = 1 << 20;
 const folder = temporary();
@@ -303,7 +302,7 @@ test('without a store, each error about a size points to the store', async (t) =
     await assert.rejects((await plain.submit(it, undefined)).result(), /TOO_LARGE.*DTASK_STORE/);
   for (const size of [2 * MIB, 17 * MIB])
     await assert.rejects(plain.submit(echo, big('G', size)), /DTASK_STORE/);
-  assert.match(((await plain.submitMany(echo, [big('G')]))[0] as DTaskError).message, /DTASK_STORE/);
+  await assert.rejects(plain.submitMany(echo, [big('G')]), /DTASK_STORE/);
   const { id } = await plain.submit(tasks[1]!, undefined, { in: '1h' });
   await assert.rejects(plain.send(id, 'event', big('G', MIB / 2)), /DTASK_STORE/);
 });
@@ -337,13 +336,48 @@ test('DTASK_STORE is the default store, and null turns it off', async (t) => {
   await assert.rejects(new Client({ servers, store: null }).submit(echo, big('K')), DTaskError);
 });
 
-test('a store without put and get is ignored, with a warning', async () => {
-  const config = { servers: scheduler.servers, store: 'redis' } as {};
-  const warnings = await warningsOf(async () => {
-    new Worker({ ...config, tasks: [echo] });
-    assert.equal(await (await new Client(config).submit(echo, 1)).result(), 1);
-  });
-  assert.match(warnings.join(), /option store is ignored.*new FolderStore/);
+test('a store without put and get is refused', async () => {
+  for (const invalid of ['/mnt/values', { get: store.get }, false, 0, '']) {
+    const config = { servers: scheduler.servers, store: invalid } as {};
+    assert.throws(() => new Worker({ ...config, tasks: [echo] }), /put and get.*new FolderStore/);
+    assert.throws(() => new Client(config), /put and get/);
+    await assert.rejects(run(echo, 1, { store: invalid as never }), /put and get/);
+  }
+});
+
+test('no reader without the store takes a reference for the value', async (t) => {
+  const missing = isStoreError('STORE_NOT_CONFIGURED');
+  const seen: Outcome[] = [];
+  const bare = task('bare-hook', (outcome: Outcome) => void seen.push(outcome));
+  const parent = durable('bare-parent', (_: void, flow) =>
+    flow.call('child', make, 'N').catch(() => 'caught'),
+  );
+  const waiter = durable('bare-waiter', (_: void, flow) => flow.event('go').catch(() => 'caught'));
+  const follower = task('bare-follower', (id: string, { upstreams }) => upstreams[id]!.result!(plain));
+  work(t, [bare, parent, waiter, follower]);
+
+  const pushed = await plain.submit(make, 'N');
+  await assert.rejects(pushed.result(), missing);
+  await assert.rejects(plain.output((await all(plain.executions(pushed.id)))[0]!.id), missing);
+  await assert.rejects((await plain.submit(steps().add('a', make, 'N'), undefined)).lastResult(), missing);
+
+  await client.submit(echo, big('N'), { id: 'bare-input', onFinish: bare });
+  await until(() => seen.length > 0);
+  assert.throws(() => seen[0]!.input, missing);
+  assert.throws(() => seen[0]!.result, missing);
+  const [listed] = await all(plain.list({ prefix: 'bare-input', withInput: true }));
+  assert.throws(() => listed!.input, missing);
+
+  const jobs = [
+    await plain.submit(parent, undefined, { retries: 0 }),
+    await plain.submit(waiter, undefined, { retries: 0 }),
+    await plain.submit(follower, pushed.id, { retries: 0, afterTask: [pushed.id] }),
+  ];
+  await client.send(jobs[1]!.id, 'go', big('N'));
+  for (const job of jobs)
+    await assert.rejects(job.result(), { errorClass: 'StoreError', detail: /without a store/ });
+  const settled = (await all(plain.journal(jobs[0]!.id))).find(({ action }) => action === 'succeeded');
+  assert.throws(() => settled!.value, missing);
 });
 
 test('a task that was submitted before the store was configured stays a repeat', async () => {

@@ -230,9 +230,7 @@ test('a race that is too large for one write fails the run before it is sent', a
   }
 });
 
-test('bad arguments cannot be caught, fail the run with advice and create no child', async (t) => {
-  configure({ exactValues: true });
-  t.after(() => configure({ exactValues: false }));
+test('bad arguments cannot be caught, fail the run with advice and create no child', async () => {
   const hooked = task<number, number>('double', () => 0, { onFinish: 'note' });
   const one = { type: double, input: 1 };
   const mistakes: [RegExp, (flow: Flow) => Promise<unknown>][] = [

@@ -171,8 +171,7 @@ test('many tasks are submitted at once, and listed page by page', async () => {
   assert.equal(accepted.filter((it) => !(it instanceof Error)).length, 120);
   const ids = new Set((await all(client.list({ tags: { batch: 'a' } }))).map(({ id }) => id));
   assert.equal(ids.size, 120);
-  const [wrong] = await client.submitMany('bad\u0000name', [1]);
-  assert.ok(wrong instanceof DTaskError && wrong.reason === 'FIELD_INVALID');
+  await assert.rejects(client.submitMany('bad\u0000name', [1]), { reason: 'FIELD_INVALID' });
 });
 
 async function all<Item>(items: AsyncIterable<Item>): Promise<Item[]> {

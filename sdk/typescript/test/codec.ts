@@ -7,7 +7,7 @@ type Place = { type: string; name: string };
 const entry = pathToFileURL(createRequire(import.meta.url).resolve('dtask'));
 const { encode, decode } = (await import(new URL('values.js', entry).href)) as {
   encode(value: unknown, place: Place): Buffer;
-  decode(bytes: Uint8Array, place: Place): unknown;
+  decode(bytes: Uint8Array): unknown;
 };
 
 export const codec = {

@@ -13,7 +13,6 @@ import { Client, Fail, TimedOut, Worker, configure, durable, steps, task, use, t
 import { tracing } from 'dtask/opentelemetry';
 import { capture, inline, run, startScheduler } from 'dtask/testing';
 import { z } from 'zod';
-import { warningsOf } from './warnings.js';
 
 class Declined extends Error {}
 
@@ -171,14 +170,32 @@ test('a call returns the recorded JSON also the first time, and follows exactVal
     const state: string = await flow.loop('once', new Date(0), (first) => flow.done(first));
     return [typeof nothing, typeof at, typeof state];
   };
-  const warnings = await warningsOf(async () => {
-    assert.deepEqual(await (await start(body)).result(), ['undefined', 'string', 'string']);
-  });
-  assert.match(warnings.join('\n'), /^task anything: steps.clock .*\ntask anything: loops.once /);
-  configure({ exactValues: true });
-  t.after(() => configure({ exactValues: false }));
   const refused = await start((flow) => body(flow).catch(() => 'caught'));
   await assert.rejects(refused.result(), { errorClass: 'ValueRefused', detail: /steps.clock/ });
+  const looping = await start((flow) => flow.loop('once', new Date(0), (first) => flow.done(typeof first)));
+  await assert.rejects(looping.result(), { errorClass: 'ValueRefused', detail: /loops.once/ });
+  configure({ exactValues: false });
+  t.after(() => configure({ exactValues: true }));
+  assert.deepEqual(await (await start(body)).result(), ['undefined', 'string', 'string']);
+});
+
+test('a run that began without exactValues replays its inexact values with them', async (t) => {
+  configure({ exactValues: false });
+  t.after(() => configure({ exactValues: true }));
+  let isWaiting = false;
+  const job = await start(async (flow) => {
+    const at = await flow.step('clock', () => new Date(0));
+    return flow.loop('once', { since: new Date(0) }, async ({ since }) => {
+      await flow.step('begin', () => {});
+      isWaiting = true;
+      await flow.event('go');
+      return flow.done([at, since]);
+    });
+  });
+  while (!isWaiting) await sleep(10);
+  configure({ exactValues: true });
+  await job.send('go');
+  assert.deepEqual(await job.result(), Array(2).fill(new Date(0).toJSON()));
 });
 
 test('a step that was aborted is not recorded, and runs again', async () => {

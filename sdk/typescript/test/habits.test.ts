@@ -1,4 +1,4 @@
-// Ordinary application code: DTOs, large progress data, the output of commands, hooks and tests under Jest.
+// Ordinary application code: DTOs, large progress data, hooks and tests under Jest.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { createRequire } from 'node:module';
@@ -7,10 +7,9 @@ import { parse } from 'node:querystring';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { Client, configure, steps, task, type Outcome } from 'dtask';
+import { Client, steps, task, type Outcome } from 'dtask';
 import { inline, run, startScheduler } from 'dtask/testing';
 import { z } from 'zod';
-import { kill, start } from './kit.js';
 import { warningsOf } from './warnings.js';
 
 const echo = task('echo', (value: unknown) => value);
@@ -44,9 +43,7 @@ test('inline gives a hook the same id as a new cluster, and an input that does n
   assert.deepEqual(await scenario(), real);
 });
 
-test('exact values accept an object that has only data', async (t) => {
-  configure({ exactValues: true });
-  t.after(() => configure({ exactValues: false }));
+test('exact values accept an object that has only data', async () => {
   class Address {
     city = 'Oslo';
   }
@@ -79,15 +76,6 @@ test('progress data that cannot be sent is dropped with one warning', async () =
     assert.deepEqual([await job.result(), await job.progress()], [1, { percent: 50, note: 'half' }]);
   });
   assert.match(warnings.join('\n'), /^the progress of task report .*5002 bytes.*$/);
-});
-
-test('output that is read as a number with another text gives a warning', async (t) => {
-  const worker = start('work', '--allow-exec', '--server', scheduler.servers.join());
-  t.after(() => kill(worker));
-  const read = (text: string) =>
-    warningsOf(async () => (await client.submit('exec', { argv: ['echo', text] })).result());
-  assert.deepEqual(await read('1.5'), []);
-  assert.match((await read('1.10')).join(), /is 1\.10, but is read as the number 1\.1; .*resultText/);
 });
 
 test("a worker runs under Jest's fake timers, and recognizes Node's own errors", async () => {

@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Client, DTaskError, Fail, Retry, Submitted, TaskFailed, Worker, steps, task } from 'dtask';
 import type { Outcome } from 'dtask';
 import { attempt, capture, inline, startScheduler, type Recording } from 'dtask/testing';
+import { refusedBatch } from './kit.js';
 
 class Offline extends Error {}
 class Banned extends Offline {}
@@ -107,7 +108,7 @@ for (const mode of ['cluster', 'inline']) {
     });
 
     test('each item of a batch has its own type, id and options', async () => {
-      const [text, length, conflict, first, second] = await client.submitBatch(
+      const batch = client.submitBatch(
         [
           { type: echo, input: 'one', id: `${mode}-1` },
           { type: count, input: [1, 2], priority: 9, tags: { item: 'b' } },
@@ -117,8 +118,9 @@ for (const mode of ['cluster', 'inline']) {
         ],
         { priority: 1, tags: { batch: 'c' } },
       );
+      const [text, length, conflict, first, second] = await refusedBatch(batch);
       assert.ok(text instanceof Submitted && length instanceof Submitted && second instanceof Submitted);
-      const results: [string, number] = [await text.result(), await length.result()];
+      const results = [await text.result(), await length.result()];
       assert.deepEqual([text.id, ...results], [`${mode}-1`, 'one', 2]);
       const { priority, tags } = await client.get(length.id);
       assert.deepEqual([priority, tags], [9, { team: 'a', batch: 'c', item: 'b' }]);
@@ -131,6 +133,8 @@ for (const mode of ['cluster', 'inline']) {
         client.submitBatch([{ type: echo, input: 1, jobId: 'a' } as never]),
         /item 0: unknown option jobId/,
       );
+      const [typed] = await client.submitBatch([{ type: count, input: [1] }]);
+      assert.equal((await typed.result()) satisfies number, 1);
       // @ts-expect-error The input must fit the item's type.
       void (() => client.submitBatch([{ type: echo, input: 1 }]));
     });

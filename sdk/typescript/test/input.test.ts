@@ -4,6 +4,7 @@ import { after, test } from 'node:test';
 import { Client, DTaskError, TaskFailed, steps, task } from 'dtask';
 import { attempt, run, startScheduler } from 'dtask/testing';
 import { z } from 'zod';
+import { refusedBatch } from './kit.js';
 
 const schema = z.object({
   due: z.date(),
@@ -63,7 +64,9 @@ test('a submit, a schedule and a step refuse an input that does not fit', async 
 });
 
 test('a batch refuses only the inputs that do not fit', async () => {
-  const [first, second, third] = await client.submitMany(order, [good, bad, { ...good, weight: '7' }]);
+  const [first, second, third] = await refusedBatch(
+    client.submitMany(order, [good, bad, { ...good, weight: '7' }]),
+  );
   assert.ok(!(first instanceof Error) && second instanceof DTaskError && !(third instanceof Error));
   assert.match(second.message, PATH);
   assert.deepEqual(await third?.result(), [2031, 'none', 8]);

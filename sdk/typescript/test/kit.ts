@@ -7,6 +7,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { BatchRefused, type DTaskError, type Submitted } from 'dtask';
 
 const program = process.env['DTASK_BIN'] || 'dtask';
 
@@ -44,6 +45,14 @@ export async function kill(child: ChildProcess): Promise<void> {
   const ended = once(child, 'exit');
   child.kill('SIGKILL');
   await ended;
+}
+
+/** The outcome of each task of a batch that must be refused in part. */
+export function refusedBatch(batch: Promise<unknown>): Promise<(Submitted | DTaskError)[]> {
+  return batch.then(
+    () => Promise.reject(new Error('the whole batch was accepted')),
+    (error: unknown) => (error instanceof BatchRefused ? error.outcomes : Promise.reject(error)),
+  );
 }
 
 /** Waits for a condition, which it checks every `pause` milliseconds. Fails after a minute. */

@@ -4,7 +4,6 @@ import { after, test } from 'node:test';
 import { Client, Worker, steps, task, type Middleware } from 'dtask';
 import { tracing } from 'dtask/opentelemetry';
 import { attempt, run, startScheduler } from 'dtask/testing';
-import { warningsOf } from './warnings.js';
 
 const echo = task('echo', (value: number) => value, { queue: 'mail', retries: 7 });
 const scheduler = await startScheduler({ tasks: [echo] });
@@ -27,6 +26,9 @@ test('a schedule takes exactly one kind of time, and only the options of that ki
     [{ cron, calendars: ['bank'], businessDay: -1.5 }, /businessDay: -1.5 is not an integer/],
     [{ cron, from: 'finish' }, /from has no effect with cron/],
     [{ at, maxRuns: 3 }, /maxRuns has no effect with at/],
+    [{ every: '1h', timezone: 'Europe/Paris' }, /timezone has no effect with every; remove it, or use cron/],
+    [{ every: '1h', dstGap: 'skip' }, /dstGap has no effect with every/],
+    [{ at, jitter: '1m' }, /jitter has no effect with at/],
     [{ cron: undefined }, /no time is given/],
     [undefined, /no time is given/],
     [{ at: '2031-02-30T00:00:00Z' }, /invalid time/],
@@ -34,7 +36,11 @@ test('a schedule takes exactly one kind of time, and only the options of that ki
   for (const [when, message] of cases) {
     await assert.rejects(client.schedule('refused', untyped(when), echo, 1), message);
   }
-  await assert.rejects(client.submit(echo, 1, { id: 'refused', at, in: '1h' }), /at and in contradict/);
+  for (const delay of ['1h', 0] as const) {
+    const options = { id: 'refused', at, in: delay };
+    await assert.rejects(client.submit(echo, 1, options), /at and in contradict/);
+    await assert.rejects(client.submitBatch([{ type: echo, input: 1, ...options }]), /at and in contradict/);
+  }
   assert.equal((await client.submit(echo, 1, { id: 'refused' })).created, true);
 });
 
@@ -78,6 +84,8 @@ test('every call refuses an unknown option', async () => {
     () => client.submit(echo, 1, { backoff: wrong }),
     () => client.submitMany(echo, [], wrong),
     () => client.schedule('wrong', { cron }, echo, 1, wrong),
+    () => new Client(wrong),
+    () => new Worker(untyped({ tasks: [echo], delay: 5 })),
     () => new Client({ servers: scheduler.servers, access: wrong }),
     () => task('wrong', () => {}, wrong),
     () => steps().add('a', echo, 1, wrong),
@@ -101,14 +109,21 @@ test('an option that would have no effect is refused', async () => {
   for (const [call, message] of cases) await assert.rejects(async () => call(), message);
 });
 
-test('a harmless option without effect gives a warning', async () => {
-  const shared = { ...scheduler, tasks: [echo], concurrency: 5 };
-  const warnings = await warningsOf(async () => {
-    new Client(shared).close();
-    assert.ok(new Worker(shared));
-    await client.schedule('zoned', untyped({ every: '1h', timezone: 'Europe/Paris' }), echo, 1);
-  });
-  assert.match(warnings.join('\n'), /Client: unknown option tasks[^]*Worker: .* concurrency[^]*without cron/);
+test('an option of another call is refused', async () => {
+  const { id } = await client.submit(echo, 1);
+  const cases: [() => unknown, RegExp][] = [
+    [() => new Client(untyped({ ...scheduler, tasks: [echo] })), /Client: unknown option tasks/],
+    [() => client.get(id, untyped({ timeout: '1m' })), /get: unknown option timeout/],
+    [() => client.wait(id, untyped({ timeout: '1m', priority: 1 })), /wait: unknown option priority/],
+    [() => client.retry(id, untyped({ queue: 'other' })), /retry: unknown option queue/],
+    [() => client.delete(id, untyped({ run: 3 })), /delete: unknown option run/],
+    [() => client.list(untyped({ type: 'echo', id })).next(), /list: unknown option id/],
+    [() => run(echo, 1, untyped({ priority: 1 })), /run: unknown option priority/],
+    [() => steps().add('a', echo, 1, untyped({ name: 'First' })), /a step cannot have the option name/],
+    [() => steps().add('a', echo, 1, untyped({ tags: { a: 'b' } })), /a step cannot have the option tags/],
+    [() => startScheduler({ middleware: [tracing()] }).then((it) => it.stop()), /no effect without tasks/],
+  ];
+  for (const [call, message] of cases) await assert.rejects(async () => call(), message, String(call));
 });
 
 test('a worker refuses an option of the wrong shape', () => {
@@ -139,13 +154,6 @@ test('options that have an effect keep working, even where the types do not offe
     id,
   );
   new Client({ ...scheduler, middleware: [] }).close();
-});
-
-test('the options of a wait can be passed to other calls, with a warning', async () => {
-  const options = { timeout: '1m', signal: AbortSignal.timeout(60_000) } as const;
-  const { id } = await client.submit(echo, 1);
-  const warnings = await warningsOf(async () => void (await client.get(id, options)));
-  assert.match(warnings.join(), /get: unknown option timeout/);
 });
 
 test('submit middleware can take an option of its own', async (t) => {

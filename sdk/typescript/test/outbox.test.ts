@@ -11,7 +11,7 @@ import { Client, DTaskError, FolderStore, Outbox, WaitTimeout, Worker, steps, ta
 import type { ClientOptions, Middleware, SubmitOptions, Submitted, WorkerOptions } from 'dtask';
 import { startScheduler, type Scheduler } from 'dtask/testing';
 import { Database, openSqlite, startPostgres } from './databases.js';
-import { dtask, freeAddress, kill, start, temporary, until } from './kit.js';
+import { dtask, freeAddress, kill, refusedBatch, start, temporary, until } from './kit.js';
 import { warningsOf } from './warnings.js';
 
 const folder = temporary();
@@ -108,6 +108,34 @@ for (const [name, url] of Object.entries(urls)) {
       relay();
       assert.deepEqual([await early, await job.lastResult()], [`${name} done`, `${name} done`]);
       assert.deepEqual([runsOf(`${name} undone`), await rows()], [0, []]);
+    });
+
+    test('a job never returns the result of an earlier task with its id', async (t) => {
+      const { client, add, relay } = await open(t, url);
+      const id = `${name}-reused`;
+      await (await client.submit(note, 'earlier', { id })).result();
+      const undone = await add(note, 'undone', { id }, 'ROLLBACK');
+      for (const read of ['result', 'lastResult'] as const)
+        await assert.rejects(undone[read](), { reason: 'NOT_FOUND', message: /rolled back/ });
+      if (name === 'PostgreSQL')
+        await assert.rejects((await add(note, 'earlier', { id }, 'ROLLBACK')).result(), /rolled back/);
+      const conflicting = await add(note, 'later', { id });
+      await assert.rejects(conflicting.result({ timeout: 30 }), WaitTimeout);
+      const [repeat, workflow] = [
+        await add(note, 'earlier', { id }),
+        name === 'PostgreSQL' &&
+          (await add(steps().add('a', note, 'step'), undefined, { id: `${id}-steps` })),
+      ];
+      relay();
+      await assert.rejects(conflicting.result(), /ID_CONFLICT/);
+      assert.equal(await repeat.result(), 'earlier');
+      if (workflow) assert.equal(await workflow.lastResult(), 'step');
+    });
+
+    test('an id that would move the task to another namespace inserts nothing', async (t) => {
+      const { add, rows } = await open(t, url);
+      await assert.rejects(add(note, 1, { id: 'order/7' }), /namespace order/);
+      assert.deepEqual(await rows(), []);
     });
 
     test('a task keeps its declared options and its delay, and middleware runs at the insert', async (t) => {
@@ -315,7 +343,7 @@ describe('PostgreSQL only', () => {
     const quota = (size: string) =>
       dtask('cluster', 'settings', '--namespace-quota', `shop=${size}`, '--server', scheduler.servers[0]!);
     quota('1MiB');
-    const fillers = await client.submitBatch(
+    const fillers = client.submitBatch(
       [1, 2, 3].map((at) => ({
         type: 'unserved',
         input: large.slice(0, 900_000),
@@ -323,8 +351,9 @@ describe('PostgreSQL only', () => {
         queue: 'shop/a',
       })),
     );
-    // An unread refusal would emit a warning a second later, during another test.
-    const refusals = fillers.filter((it) => it instanceof DTaskError).map((it) => it.reason);
+    const refusals = (await refusedBatch(fillers))
+      .filter((it) => it instanceof DTaskError)
+      .map((it) => it.reason);
     assert.deepEqual(refusals, ['QUEUE_FULL']);
     process.env['DTASK_NAMESPACE'] = 'shop';
     await add(note, 'in shop', { id: 'mine' }).finally(() => delete process.env['DTASK_NAMESPACE']);

@@ -1,28 +1,36 @@
-// Calls whose meaning is clear are accepted, and a submit that may surprise its author gives a warning.
+// Calls whose meaning is clear are accepted, and a submit that would not do what it says is refused.
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
-import { after, describe, test } from 'node:test';
+import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { inspect, promisify } from 'node:util';
-import { Client, DTaskError, Submitted, steps, task } from 'dtask';
-import { run, startScheduler } from 'dtask/testing';
-import { kill, start } from './kit.js';
+import { inspect } from 'node:util';
+import { BatchRefused, Client, DTaskError, Submitted, steps, task } from 'dtask';
+import { startScheduler } from 'dtask/testing';
+import { kill, refusedBatch, start } from './kit.js';
 import { warningsOf } from './warnings.js';
 
 const handlers = new EventEmitter();
 const echo = task('echo', (value: unknown) => value);
 const fails = task('fails', () => Promise.reject(new RangeError('no (error class: Other)')), { retries: 0 });
+/** Submits its successor with these options, alone or in a batch. */
 const chain = task(
   'chain',
-  async (): Promise<void> => void (await client.submit('chain', 0, { unique: 'a' })),
+  async ({ isBatch, ...options }: { isBatch?: boolean; id?: string; unique?: string }): Promise<void> => {
+    const input = { ...options, ...(isBatch && { isBatch }) };
+    await (isBatch
+      ? client.submitBatch([{ type: chain, input, ...options }])
+      : client.submit(chain, input, options));
+  },
+  { retries: 0 },
 );
+const restart = task('restart', async (): Promise<void> => void (await submitCycle()), { retries: 0 });
+const submitCycle = () => client.submit(steps().add('a', restart, undefined), undefined, { unique: 'cycle' });
 const scan = task('scan', async (_: void, { signal }) => {
   handlers.emit('started');
   await once(signal, 'abort');
   await sleep(1_000);
 });
-const scheduler = await startScheduler({ tasks: [echo, fails, chain, scan] });
+const scheduler = await startScheduler({ tasks: [echo, fails, chain, restart, scan] });
 const { servers } = scheduler;
 const client = new Client({ servers });
 after(() => scheduler.stop());
@@ -31,93 +39,44 @@ after(() => scheduler.stop());
 const untyped = (value: unknown) => value as never;
 const at = new Date('2099-05-01T00:00:00Z');
 
-describe('harmless options', () => {
-  test('one options object serves a submit and the later calls', async () => {
-    const options = untyped({ id: 'shared', queue: 'default', retries: 1, timeout: '1m' });
-    const job = await client.submit(echo, 1, options);
-    assert.deepEqual(await warningsOf(async () => assert.equal(await job.result(options), 1)), []);
-    assert.equal((await warningsOf(() => job.result(untyped({ queue: 'other' })))).length, 1);
-    assert.equal(await client.result('shared', untyped({ timeout: '1m', logger: console })), 1);
-    for (const call of ['wait', 'lastResult', 'get', 'delete'] as const)
-      await client[call]('shared', options);
-  });
-
-  test('a schedule takes options that change no fire time', async () => {
-    await client.schedule('hourly', untyped({ every: '1h', except: [], dstGap: 'skip' }), 'idle', 1);
-    await client.schedule('once', untyped({ at, maxRuns: 1, catchUp: '1h' }), 'idle', 1);
-  });
-
-  test('unused options are ignored with a warning', async () => {
-    const calls = [
-      () => steps().add('a', echo, 1, untyped({ name: 'First' })),
-      () => run(echo, 1, untyped({ priority: 1 })),
-      async () => (await startScheduler({ middleware: [{ execute: (_, next) => next() }] })).stop(),
-    ];
-    for (const call of calls) assert.notDeepEqual(await warningsOf(call), [], String(call));
-  });
+test('the options of a submit also serve the later calls, unless those start work', async () => {
+  const options = untyped({ id: 'shared', queue: 'default', retries: 1, timeout: '1m' });
+  const job = await client.submit(echo, 1, options);
+  assert.equal(await job.result(options), 1);
+  for (const call of ['retry', 'trigger'] as const)
+    await assert.rejects(client[call]('shared', options), /unknown option id/);
+  for (const call of ['wait', 'lastResult', 'get', 'delete'] as const) await client[call]('shared', options);
 });
 
-/** Checks that `quiet` gives no warning, and that `surprising` gives one, however often it is called. */
-async function warnsOnce(
-  pattern: RegExp,
-  surprising: () => unknown,
-  quiet = (): unknown => 0,
-): Promise<void> {
-  assert.deepEqual(await warningsOf(quiet), []);
-  const warnings = await warningsOf(async () => [await surprising(), await surprising()]);
-  assert.equal(warnings.length, 1, warnings.join('\n'));
-  assert.match(warnings[0], pattern);
-}
-
-test('an ignored option gives a warning, unless it could select another run', async () => {
-  const { id } = await client.submit(echo, 1);
-  await warnsOnce(/wait: unknown option priority/, () => client.wait(id, untyped({ priority: 1 })));
-  await warnsOnce(/tags has no effect on a step/, () => steps().add('a', echo, 1, untyped({ tags: {} })));
-  await assert.rejects(client.cancel(id, untyped({ timeout: 1, runs: 3 })), /unknown option runs/);
-  await assert.rejects(client.delete(id, untyped({ run: 3 })), /unknown option run/);
-  await assert.rejects(client.retry(id, untyped(3)), /options must be an object, got 3/);
+test('a schedule takes options whose values ask for its own fire times', async () => {
+  const hourly = await client.schedule('hourly', untyped({ every: '1h', except: [] }), 'idle', 1);
+  const once = await client.schedule('once', untyped({ at, maxRuns: 1 }), 'idle', 1);
+  assert.deepEqual([hourly.created, once.created], [true, true]);
 });
 
-test('an id that selects a namespace gives a warning', async () => {
-  await warnsOnce(
-    /the queue is invoice\/mail/,
-    () => client.submit('invoice', 1, { id: 'invoice/42', queue: 'mail' }),
-    () => client.submit('invoice', 1, { id: 'invoice/41', queue: 'invoice/mail' }),
+test('an id that would move a task to another namespace is refused before anything is queued', async () => {
+  const moved = /the id invoice\/42 would move .*queue: 'invoice\/mail'/;
+  const options = { id: 'invoice/42', queue: 'mail' };
+  await assert.rejects(client.submit('invoice', 1, options), moved);
+  const items = [{}, options].map((it) => ({ type: 'invoice', input: 1, ...it }));
+  await assert.rejects(client.submitBatch(items), moved);
+  await assert.rejects(
+    client.schedule('invoice/42', { every: '1h' }, 'invoice', 1, { queue: 'mail' }),
+    moved,
   );
-  await warnsOnce(/b\/default/, () => client.submitBatch([{ type: 'b', input: 1, id: 'b/1' }]));
-  await warnsOnce(/c\/default/, () => client.schedule('c/1', { every: '1h' }, 'c', 1));
+  assert.equal(await client.count({ type: 'invoice' }), 0);
 });
 
-test('a submit by name warns about the declared options that it lacks', async () => {
-  const charge = task('charge', () => {}, { queue: 'bank', retries: 0 });
-  await warnsOnce(
-    /declared queue, retries/,
-    () => client.submit('charge', 1),
-    () => client.submit('charge', 1, charge.policies),
-  );
-});
-
-test('the warning for a name says what applies in its place', async () => {
-  task('bill', () => {}, { queue: 'bank', tags: { team: 'a' } });
-  task('audit', () => {}, { onFailure: 'page' });
-  const hooked = new Client({ servers, onFailure: 'mail' });
-  const warnings = await warningsOf(async () => {
-    steps().add('a', 'bill', 1, { queue: 'bank' }).add('b', 'bill', 1);
-    await client.submitBatch([{ type: 'bill', input: 1, queue: 'bank' }]);
-    await client.schedule('bills', { at }, 'bill', 1);
-    await client.submit('idle', 1, { onFailure: 'bill' });
-    await hooked.submit('audit', 1);
-  });
-  assert.deepEqual(
-    warnings.map((it) => it.match(/so (.*) apply instead of its declared (.*);/)?.slice(1)),
-    [
-      ["the workflow's inherited options or the defaults", 'queue'],
-      ['the defaults', 'tags'],
-      ['the defaults', 'queue, tags'],
-      ['the defaults of hookQueue and hookRetries', 'queue'],
-      ["the client's hooks", 'onFailure'],
-    ],
-  );
+test("an id can have the queue's namespace or the client's, or be the key of a step", async (t) => {
+  assert.equal((await client.submit('idle', 1, { id: 'shop/1', queue: 'shop/mail' })).id, 'shop/1');
+  const keyed = await client.submit('idle', 1, { id: 'shop/order:1:month/3/pay@1700000000000000' });
+  assert.equal((await client.get(keyed.id)).queue, 'default');
+  process.env['DTASK_NAMESPACE'] = 'shop';
+  t.after(() => delete process.env['DTASK_NAMESPACE']);
+  const inShop = new Client({ servers });
+  t.after(() => inShop.close());
+  assert.equal((await inShop.submit('idle', 1, { id: 'shop/2' })).id, '2');
+  await assert.rejects(inShop.submit('idle', 1, { id: 'other/2' }), /namespace other/);
 });
 
 test('a reason keeps an ending that only looks like an error class', async () => {
@@ -136,45 +95,41 @@ test('a reason keeps an ending that only looks like an error class', async () =>
   );
 });
 
-test('a unique key warns if it defeats a debounce or ends a chain', async () => {
+test('a unique key that would defeat a debounce is refused', async () => {
   const debounce = { key: 'k', in: '1h', overlap: 'buffer_latest' } as const;
-  await warnsOnce(
-    /keeps the first input/,
-    () => client.submit('index', 1, { ...debounce, unique: 'k' }),
-    () => client.submit('index', 1, debounce),
-  );
-  await warnsOnce(/no successor/, async () =>
-    (await client.submit(chain, undefined, { unique: 'a' })).result(),
-  );
+  await assert.rejects(client.submit('index', 1, { ...debounce, unique: 'k' }), /keeps the first input/);
+  const declared = task('reindex', () => {}, { unique: 'k' });
+  await assert.rejects(client.submit(declared, undefined, debounce), /keeps the first input/);
+  assert.equal((await client.submit('index', 1, debounce)).created, true);
 });
 
-test('tags that drop declared ones give a warning', async () => {
-  const tagged = task('tagged', (it: number) => it, { tags: { team: 'a' } });
-  await warnsOnce(
-    /drop team/,
-    () => client.submit(tagged, 1, { tags: { user: 'b' } }),
-    async () => {
-      await client.submit(tagged, 1, { tags: { team: 'b' } });
-      await client.submitBatch([{ type: tagged, input: 1, tags: { user: 'b' } }]);
-    },
-  );
+test("a handler's submit is refused if its own task would absorb it", async () => {
+  for (const isBatch of [false, true]) {
+    for (const options of [{ unique: 'a' }, { id: `own-${isBatch}` }]) {
+      const job = await client.submit(chain, { ...options, ...(isBatch && { isBatch }) }, options);
+      await assert.rejects(job.result(), /task chain was not created.*same (id|unique key).*throw Again/);
+    }
+  }
+  await assert.rejects((await submitCycle()).result(), /task steps was not created/);
 });
 
-test('refusals that nobody reads give a warning, also when the process exits', async () => {
-  const refused = await client.submitMany('idle', [1], { priority: 99 });
-  assert.equal(inspect(refused), inspect([...refused]));
-  const program = `const client = new (require('dtask').Client)({ servers: '${servers}' });
-    const refuse = (type) => client.submitMany(type, [1, 2], { priority: 99 });
-    (async () => {
-      (await refuse('read')).some((it) => it instanceof Error);
-      await refuse('early');
-      setInterval(() => {}, 100);
-      await require('events').once(process, 'warning');
-      await refuse('late');
-      process.exit();
-    })();`;
-  const { stderr } = await promisify(execFile)(process.execPath, ['-e', program], { timeout: 30_000 });
-  assert.deepEqual(stderr.match(/\w+(?=: 2 of 2 tasks were refused)/g), ['early', 'late']);
+test('a handler can submit a duplicate of another task', async () => {
+  await client.submit(chain, {}, { unique: 'held', at });
+  await (await client.submit(chain, { unique: 'held' })).result();
+});
+
+test('a batch with a refusal rejects with every outcome, and its other tasks run', async () => {
+  const inputs = ['first', 'x'.repeat(2 << 20), 'last'];
+  const error = await client.submitMany(echo, inputs).catch((it: unknown) => it);
+  assert.ok(error instanceof BatchRefused && error instanceof DTaskError);
+  assert.equal(error.reason, 'PAYLOAD_TOO_LARGE');
+  assert.match(error.message, /^1 of 3 tasks were refused.*item 1: .*DTASK_STORE/);
+  const results = error.outcomes.map((it) => (it instanceof DTaskError ? it.reason : it.result()));
+  assert.deepEqual(await Promise.all(results), ['first', 'PAYLOAD_TOO_LARGE', 'last']);
+  assert.doesNotMatch(inspect(error), /Submitted/);
+  const outcomes = await refusedBatch(client.submitBatch([{ type: echo, input: 1, priority: 99 }]));
+  assert.equal((outcomes[0] as DTaskError).reason, 'FIELD_INVALID');
+  assert.deepEqual(await client.submitMany(echo, []), []);
 });
 
 test('a submit and a batch wait for the unique key of a task that is being stopped', async () => {
@@ -210,8 +165,6 @@ test('resultText returns the output of a command as it was printed', async (t) =
   }
   const long = await client.submit('exec', { argv: ['seq', '20000'] });
   assert.match(String(await warningsOf(() => long.result())), /only the last 64 KiB/);
-  const latin = await client.submit('exec', { argv: ['printf', 'caf\\351'] });
-  assert.match(String(await warningsOf(() => client.resultText(latin.id))), /not UTF-8/);
 });
 
 test('every read of a result reports the class of the error from its own field', async () => {

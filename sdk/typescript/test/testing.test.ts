@@ -2,10 +2,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Fail, Stopped, TaskFailed, task } from 'dtask';
+import { Fail, Stopped, TaskFailed, configure, task } from 'dtask';
 import { attempt, run } from 'dtask/testing';
 
-test("input and result go through JSON, and the result's type says so", async () => {
+test("input and result go through JSON, and the result's type says so", async (t) => {
+  configure({ exactValues: false });
+  t.after(() => configure({ exactValues: true }));
   const later = task('later', ({ by }: { by: number }) => ({ at: new Date(by), gone: undefined }));
   const { outcome, output, log } = await attempt(later, { by: 1_000 });
   const at: string | undefined = output?.at;
@@ -69,11 +71,10 @@ test('a function that ignores its signal is told of', async () => {
   );
 });
 
-test('a result that cannot be JSON fails for good', async () => {
+test('a result that cannot be JSON succeeds, and cannot be read', async () => {
   const big = task('big', () => 1n);
-  const { outcome, isFinal, error } = await attempt(big, undefined);
-  assert.deepEqual([outcome, isFinal], ['failed', true]);
-  assert.match(error, /BigInt/);
+  assert.equal((await attempt(big, undefined)).outcome, 'succeeded');
+  await assert.rejects(run(big, undefined), { reason: 'RESULT_INEXACT', message: /BigInt/ });
 });
 
 test("a test's fake timers do not time out the attempt", async (t) => {

@@ -1,10 +1,9 @@
 // The values that a handler gets from its context: the results of upstreams, and saved data.
 import assert from 'node:assert/strict';
-import { after, afterEach, test } from 'node:test';
-import { Client, configure, steps, task } from 'dtask';
+import { after, test } from 'node:test';
+import { Client, steps, task } from 'dtask';
 import { attempt, run, startScheduler } from 'dtask/testing';
 import { dtask, kill, start } from './kit.js';
-import { warningsOf } from './warnings.js';
 
 const echo = task('echo', (value: unknown) => value);
 const large = task('large', () => 'x'.repeat(900_000));
@@ -19,7 +18,6 @@ const read = task('read', (id: string, { upstreams }) => upstreams[id]!.result!(
 const scheduler = await startScheduler({ tasks: [echo, large, fails, forward, read, id] });
 const client: Client = new Client(scheduler);
 after(() => scheduler.stop());
-afterEach(() => configure({ exactValues: false }));
 
 async function resultAfter({ id }: { id: string }, handler = read): Promise<unknown> {
   return (await client.submit(handler, id, { afterTask: [id], onUpstreamFailure: 'run' })).result();
@@ -54,14 +52,13 @@ test('result of a broadcast fails without a retry', async () => {
 });
 
 test('a handler can return its upstreams as plain data', async () => {
-  configure({ exactValues: true });
   const all = task('all', (_: void, { upstreams }) => upstreams);
   assert.deepEqual(await run(all, undefined, { upstreams: { a: 7 } }), {
     a: { status: 'succeeded', value: 7 },
   });
 });
 
-test('a large integer in the result of a command is reported, or exact', async () => {
+test('a large integer in the result of a command is exact', async () => {
   const server = ['--server', scheduler.servers.join()];
   const worker = start('work', '--handler', 'cat=cat', ...server);
   try {
@@ -69,19 +66,11 @@ test('a large integer in the result of a command is reported, or exact', async (
   } finally {
     await kill(worker);
   }
-  const warnings = await warningsOf(() =>
-    Promise.all([resultAfter({ id: 'order' }, id), client.result('order')]),
-  );
-  assert.match(warnings.join(), /task id: upstreams\.order\.id is 1234567890123456789/);
-  assert.match(warnings.join(), /task cat: result\.id is 1234567890123456789/);
-  configure({ exactValues: true });
   assert.equal(await resultAfter({ id: 'order' }, id), 'bigint 1234567890123456789');
   assert.deepEqual(await client.result('order'), { id: 1234567890123456789n });
 });
 
-test('saved data that JSON changes is reported', async () => {
+test('saved data that JSON would change is refused', async () => {
   const saves = task('saves', (_: void, { save }) => save({ seen: new Set([1]) }));
-  assert.match((await warningsOf(() => run(saves, undefined))).join(), /^task saves: saved\.seen is .* Set/);
-  configure({ exactValues: true });
   assert.match((await attempt(saves, undefined)).error, /^task saves: saved\.seen is .* Set/);
 });

@@ -1,9 +1,9 @@
 // The rule for values over generated ones, and the reading of stored values, which are plain JSON.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { afterEach, test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
-import { ValueRefused, configure, task } from 'dtask';
-import { attempt, run } from 'dtask/testing';
+import { DTaskError, ValueRefused, configure, task } from 'dtask';
+import { run } from 'dtask/testing';
 import fc from 'fast-check';
 import { z } from 'zod';
 import { codec } from './codec.js';
@@ -68,31 +68,30 @@ function trees(leaves: fc.Arbitrary<unknown>): fc.Arbitrary<unknown> {
 }
 const anything = trees(fc.oneof(leaf, foreign));
 
-let types = 0;
+afterEach(() => configure({ exactValues: true }));
 
-/** Sends a value to a new task type, as its input or as its result. */
+/** Sends a value as an input or as a result. */
 async function send(value: unknown, way: 'input' | 'schema' | 'result') {
   let [arrived, error]: [unknown, string?] = [undefined];
-  const type = `type-${types++}`;
   const receive = (it: unknown) => void (arrived = it);
   // The array keeps a promise from being awaited.
   const sent = [value];
   const warnings = await warningsOf(async () => {
     if (way === 'result') {
-      const tried = await attempt(
-        task(type, () => sent),
-        undefined,
-      );
-      if (tried.error) error = tried.error;
-      arrived = tried.output;
+      const giver = task('giver', () => sent);
+      await run(giver, undefined).then(receive, (it) => {
+        error = it instanceof DTaskError && it.reason === 'RESULT_INEXACT' ? it.message : assert.fail(it);
+      });
     } else {
-      const receiver = way === 'input' ? task(type, receive) : task(type, receive, { schema: z.unknown() });
+      const receiver =
+        way === 'input' ? task('taker', receive) : task('taker', receive, { schema: z.unknown() });
       await run(receiver, sent).catch(
         (it) => (error = it instanceof ValueRefused ? it.message : assert.fail(it)),
       );
     }
   });
-  return { sent, arrived, error, warnings };
+  assert.deepEqual(warnings, []);
+  return { sent, arrived, error };
 }
 
 /** The first part that a message names, found by running its path as code. */
@@ -124,30 +123,32 @@ function hasSamePrototypes(arrived: unknown, sent: unknown): boolean {
 
 const way = fc.constantFrom('input', 'schema', 'result');
 
-test('a value arrives equal with the same prototypes, or is reported with its path', async () => {
-  const seen = new Set<string>();
-  const property = fc.asyncProperty(anything, way, fc.boolean(), async (value, how, exactValues) => {
-    configure({ exactValues });
-    const { sent, arrived, error, warnings } = await send(value, how);
-    const reports = error ? [error, ...warnings] : warnings;
-    assert.equal(
-      reports.length,
-      isDeepStrictEqual(arrived, sent) && hasSamePrototypes(arrived, sent) ? 0 : 1,
-    );
-    if (reports[0]) assert.ok(isForeign(partNamed(reports[0], sent)), reports[0]);
-    if (exactValues) assert.deepEqual(warnings, []);
-    else if (error) assert.throws(() => JSON.stringify(sent));
-    seen.add(error ? 'error' : reports[0] ? 'warning' : 'equal');
+test('a value arrives equal with the same prototypes, or is refused with its path', async () => {
+  const seen = new Set<boolean>();
+  const property = fc.asyncProperty(anything, way, async (value, how) => {
+    const { sent, arrived, error } = await send(value, how);
+    if (error) assert.ok(isForeign(partNamed(error, sent)), error);
+    else assert.ok(isDeepStrictEqual(arrived, sent) && hasSamePrototypes(arrived, sent));
+    seen.add(!error);
   });
   await fc.assert(property, RUNS);
-  assert.equal(seen.size, 3);
+  assert.equal(seen.size, 2);
 });
 
-test('plain JSON and undefined properties are never reported', async () => {
-  const property = fc.asyncProperty(trees(leaf), way, fc.boolean(), async (value, how, exactValues) => {
-    configure({ exactValues });
-    const { arrived, error, warnings } = await send({ value, again: value, missing: undefined }, how);
-    assert.deepEqual([arrived, error, warnings], [[{ value, again: value }], undefined, []]);
+test('without exactValues, a value arrives as plain JSON unless JSON cannot hold it', async () => {
+  configure({ exactValues: false });
+  const property = fc.asyncProperty(anything, way, async (value, how) => {
+    const { sent, arrived, error } = await send(value, how);
+    if (error) assert.throws(() => JSON.stringify(sent));
+    else assert.deepEqual(arrived, JSON.parse(JSON.stringify(sent)));
+  });
+  await fc.assert(property, RUNS);
+});
+
+test('plain JSON and undefined properties are never refused', async () => {
+  const property = fc.asyncProperty(trees(leaf), way, async (value, how) => {
+    const { arrived, error } = await send({ value, again: value, missing: undefined }, how);
+    assert.deepEqual([arrived, error], [[{ value, again: value }], undefined]);
   });
   await fc.assert(property, RUNS);
 });
@@ -156,32 +157,23 @@ test('a value that JSON.stringify has written is read as by JSON.parse', () => {
   const property = fc.property(trees(leaf), fc.boolean(), (value, exactValues) => {
     configure({ exactValues });
     const bytes = codec.plain.encode(value);
-    assert.deepEqual(codec.decode(bytes, { type: 'stored', name: 'input' }), codec.plain.decode(bytes));
+    assert.deepEqual(codec.decode(bytes), codec.plain.decode(bytes));
   });
   fc.assert(property, RUNS);
 });
 
-test('an integer from another language keeps its digits, or is reported with its path', async () => {
+test('an integer from another language keeps its digits, unless exactValues is off', () => {
   const integers = fc.oneof(
     fc.bigInt(),
     fc.bigInt(-(2n ** 64n), 2n ** 64n),
     fc.bigInt(2n ** 53n - 2n, 2n ** 53n + 9n),
   );
-  const property = fc.asyncProperty(integers, trees(leaf), fc.boolean(), async (id, other, exactValues) => {
+  const property = fc.property(integers, trees(leaf), fc.boolean(), (id, other, exactValues) => {
     configure({ exactValues });
     const bytes = Buffer.from(`[${JSON.stringify(other)}, {"id":\n${id}}]`);
-    let read: unknown;
-    const warnings = await warningsOf(
-      () => (read = codec.decode(bytes, { type: `type-${types++}`, name: 'input' })),
-    );
-    const [first, second] = read as [unknown, { id: unknown }];
-    assert.deepEqual(first, other);
-    if (!exactValues) assert.deepEqual(read, codec.plain.decode(bytes));
-    if (exactValues || String(second.id) === String(id)) {
-      assert.deepEqual([String(second.id), warnings], [String(id), []]);
-    } else {
-      assert.match(warnings.join(), new RegExp(`input\\[1]\\.id is ${id},`));
-    }
+    const read = codec.decode(bytes) as [unknown, { id: unknown }];
+    if (exactValues) assert.deepEqual([read[0], String(read[1].id)], [other, String(id)]);
+    else assert.deepEqual(read, codec.plain.decode(bytes));
   });
-  await fc.assert(property, RUNS);
+  fc.assert(property, RUNS);
 });
