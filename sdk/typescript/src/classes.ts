@@ -44,6 +44,6 @@ export function classesOf(value: unknown): Class[] {
   return classes.filter((it): it is Class => typeof it === 'function');
 }
 
-export function sourceOf(code: object): string {
+function sourceOf(code: object): string {
   return Function.prototype.toString.call(code);
 }

@@ -74,5 +74,6 @@ export type {
   TaskInfo,
   TaskStatus,
 } from './views.js';
+export { shared } from './worker/capture.js';
 export { Worker } from './worker/worker.js';
 export type { WorkerOptions } from './worker/options.js';

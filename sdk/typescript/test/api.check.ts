@@ -17,6 +17,7 @@ interface IntendedBreak {
 /** The changes since the previous release that break programs on purpose. Empty the list after a release. */
 const INTENDED: IntendedBreak[] = [
   { change: /submitMany|submitBatch/, changelog: 'Catch `BatchRefused` and read its `outcomes`' },
+  { change: /catchUnhandled/, changelog: 'Remove `catchUnhandled: true`' },
 ];
 
 /** The changes that are not intended, and the intended breaks that are stale or not in the changelog. */

@@ -158,6 +158,7 @@ export async function attempt<Input, Output, Parsed = Input>(
     journal: null,
     storesErrorClass: true,
     followsUnknownOutcome: false,
+    atMostOnce: false,
     movedFromUs: 0,
   };
   const { report, saved } = await runAssignment(task, assignment, options);

@@ -178,6 +178,7 @@ function assignmentOf(
     journal: null,
     storesErrorClass: true,
     followsUnknownOutcome: false,
+    atMostOnce: false,
     movedFromUs: 0,
   };
 }
