@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, Fail, TaskFailed, TimedOut, Worker, configure, durable, task } from 'dtask';
+import { Client, Fail, TaskFailed, TimedOut, Worker, durable, task } from 'dtask';
 import type { ChildHandle, Flow } from 'dtask';
 import { startScheduler } from 'dtask/testing';
 import { z } from 'zod';
@@ -17,7 +17,7 @@ const double = task('double', (number: number) => {
   if (number < 0) throw new Declined(`cannot\ndouble ${number}`);
   return 2 * number;
 });
-const dated = task('dated', ({ at }) => ({ next: new Date(at.getTime() + 1) }), {
+const dated = task('dated', ({ at }) => ({ next: new Date(at.getTime() + 1).toJSON() }), {
   schema: z.object({ at: z.date() }),
 });
 const where = task('where', (_: void, { queue, tags }) => [queue, tags], { queue: 'own', name: 'Where' });
@@ -207,7 +207,7 @@ test('a map with other inputs diverges', async () => {
 
 test('a map with another task type diverges', async () => {
   const job = await start(async (flow) =>
-    flow.map('all', flow.context.attempt === 1 ? 'double' : 'other', [1]),
+    flow.map('all', flow.context.attempt === 1 ? 'nested' : 'other', [1]),
   );
   await scheduler.skip(0);
   assert.match(
@@ -237,7 +237,7 @@ test('bad arguments cannot be caught, fail the run with advice and create no chi
     [/`a`: .* option onFinish; pass { onFinish: null }/, (flow) => flow.call('a', hooked, 1)],
     [/unknown option id/, (flow) => flow.start('a', double, 1, { id: 'x' } as never)],
     [/expected a task/, (flow) => flow.undo('a', double.run as never, 1)],
-    [/input is an instance of Set/, (flow) => flow.call('a', 'double', new Set())],
+    [/input is an instance of Set/, (flow) => flow.call('a', 'note', new Set())],
     [/in step a\/1: input.at/, (flow) => flow.map('a', dated, [{ at: new Date() }, { at: 1 as never }])],
     [/input of `a\/1` has 1048578 bytes/, (flow) => flow.map('a', note, ['', 'x'.repeat(1 << 20)])],
     [/100001 items/, (flow) => flow.map('a', double, Array.from<number>({ length: 100_001 }))],

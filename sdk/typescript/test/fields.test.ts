@@ -19,7 +19,7 @@ const reindex = task('reindex', (edit: number) => void ran.push(edit), {
   overlap: 'buffer_latest',
   postponeMax: '25m',
 });
-const waits = durable('unhandled', () => {});
+const waits = durable('waits', () => {});
 const scheduler = await startScheduler({ tasks: [reindex], clock: '2080-01-01T00:00:00Z' });
 const client = new Client(scheduler);
 after(() => scheduler.stop());
@@ -43,9 +43,12 @@ function assertExamples(found: Record<string, unknown>, fields: Row[]): void {
 }
 
 test('each option of a one-off task sets its field', async () => {
-  const all = given(applying('all', 'once'));
-  await client.submit('unhandled', 1, { id: all.afterTask[0] });
-  assertExamples(await stored((await client.submit('unhandled', 1, all)).id), applying('all', 'once'));
+  await client.submit('unhandled', 1, { id: given(applying('once')).afterTask[0] });
+  // A unique key cannot be combined with a debounce.
+  for (const leftOut of [/^unique/, /^(overlap|postpone_max)$/]) {
+    const fields = applying('all', 'once').filter((row) => !leftOut.test(row.field));
+    assertExamples(await stored((await client.submit('unhandled', 1, given(fields))).id), fields);
+  }
 });
 
 test('each option of a schedule sets its field', async () => {

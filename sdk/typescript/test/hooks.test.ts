@@ -235,7 +235,7 @@ test("a hook cannot mistake the task's large input for that of a retry", async (
 test('a hook outside its namespace fetches the input of its own task', async () => {
   client = new Client(scheduler);
   await client.submit(echo, 'x'.repeat(20_000), { id: 'twin' });
-  await client.submit(echo, 'y'.repeat(20_000), { id: 'shop/twin', onFinish: record });
+  await client.submit(echo, 'y'.repeat(20_000), { id: 'shop/twin', queue: 'shop/default', onFinish: record });
   const [outcome] = await outcomesOf({ id: 'twin' });
   assert.deepEqual([outcome!.namespace, outcome!.input], ['shop', 'y'.repeat(20_000)]);
 });
@@ -299,7 +299,7 @@ test('capture lists tasks and runs none', async (t) => {
     recording.submitted.map(({ type, input, options, status }) => [type, input, options, status]),
     [
       ['scan', 'a', { unique: 'a', priority: 0, timeout: 2_000, ...hooks }, 'waiting'],
-      ['record', 1, {}, 'waiting'],
+      ['record', 1, { queue: 'hooks', retries: 2 }, 'waiting'],
       ['echo', 'c', { cron: '@daily' }, 'waiting'],
     ],
   );

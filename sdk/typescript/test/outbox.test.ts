@@ -467,6 +467,21 @@ test('history decides about a row that comes back after the cluster has freed it
   await assert.rejects(client.get(jobs[1]!.id), { reason: 'NOT_FOUND' });
 });
 
+test('a job that was rolled back does not take an equal task whose id has become free', async (t) => {
+  const own = await startScheduler({ clock: '2026-03-02T00:00:00Z', tasks: [note] });
+  t.after(own.stop);
+  const { client, add, relay } = await open(t, urls.SQLite, { servers: own.servers });
+  await (await client.submit(note, 'daily', { id: 'daily' })).result();
+  await own.skip('1d');
+  const undone = await add(note, 'daily', { id: 'daily' }, 'ROLLBACK');
+  await assert.rejects(undone.result(), { reason: 'NOT_FOUND', message: /rolled back/ });
+  const job = await add(note, 'daily', { id: 'daily' });
+  assert.equal(await job.progress(), undefined);
+  const worker = relay();
+  assert.deepEqual([await job.result(), runsOf('daily')], ['daily', 2]);
+  await worker.stop();
+});
+
 /** Starts a secured node with this history database. Returns a function that creates access files for it. */
 async function serve(t: TestContext, history: string): Promise<(...scope: string[]) => string> {
   const [own, grpc, http] = [temporary(), await freeAddress(), await freeAddress()];
@@ -518,6 +533,10 @@ test('a submit token relays without history, and a type that it forbids blocks n
     [true, false],
   );
   for (const id of ['note0', 'note1']) assert.equal((await client.get(id)).input, 1);
+  const job = await add(note, 2, { id: 'chosen' });
+  await drained();
+  await client.cancel(job.id);
+  await assert.rejects(job.result(), { name: 'TaskFailed', status: 'cancelled' });
 });
 
 test('while history is unavailable, new rows are relayed and rows that were claimed before wait', async (t) => {

@@ -1,13 +1,14 @@
 // The handle of a task in the outbox, which waits for its row to be relayed before it asks the cluster.
 import type { CallOptions } from '../calls.js';
 import { callsOf, type Client, type ResultOptions } from '../client.js';
+import { testing } from '../diversion.js';
 import { DTaskError, WaitTimeout } from '../errors.js';
 import { Submitted } from '../submitted.js';
 import { performance, sleep } from '../timers.js';
 import { millis } from '../times.js';
 import type { Progress } from '../views.js';
-import { TaskService as service, TaskSpec } from '../wire/schema.js';
-import { mayBeOf } from './review.js';
+import { GetClock, TaskService as service, TaskSpec } from '../wire/schema.js';
+import { WINDOW, mayBeOf } from './review.js';
 
 /** The first and the longest pause, in milliseconds, between two looks at the row. */
 const [PAUSE_MIN, PAUSE_MAX] = [20, 500];
@@ -23,6 +24,7 @@ export class OutboxJob<Output> extends Submitted<Output> {
   readonly #locate: Locate;
   /** The encoded task, if the application has chosen its id, which an earlier task may therefore have. */
   readonly #spec: Buffer | undefined;
+  readonly #insertedAt = performance.now();
 
   constructor(client: Client, id: string, locate: Locate, spec: Buffer | undefined) {
     super(client, { id, created: true });
@@ -76,11 +78,19 @@ export class OutboxJob<Output> extends Submitted<Output> {
     }
   }
 
-  /** A row can disappear without creating a task, and its id then still names an earlier one. */
+  /**
+   * A row can disappear without creating a task, and its id then still names an earlier one. As in any submit, that
+   * task counts only if it is the same work and its id was still reserved.
+   */
   async #checkIdentity(signal: AbortSignal | undefined): Promise<void> {
     if (!this.#spec) return;
-    const task = await callsOf(this.#client).ask(service.getTask, { id: this.id }, { signal });
+    const calls = callsOf(this.#client);
+    const task = await calls.ask(service.getTask, { id: this.id }, { signal });
     if (!mayBeOf(task, TaskSpec.decode(this.#spec))) throw this.#notFound(MISSING);
+    if (task.finishedAt === undefined || testing.substitute) return;
+    const { now = 0 } = await calls.ask(GetClock, {}, { signal });
+    const finishedAgo = (now - task.finishedAt) / 1_000;
+    if (finishedAgo > WINDOW + performance.now() - this.#insertedAt) throw this.#notFound(MISSING);
   }
 
   #notFound(cause: string): DTaskError {

@@ -12,7 +12,7 @@ import { GetRetention, TaskService as service, type Task, type TaskSpec } from '
 import type { Row } from './table.js';
 
 /** The cluster's deduplication window in milliseconds, which is also its shortest retention. */
-const WINDOW = 3_600_000;
+export const WINDOW = 3_600_000;
 /** Covers a lease, a postponement and a difference between the clocks. */
 const MARGIN = 600_000;
 const RESERVED = WINDOW - MARGIN;

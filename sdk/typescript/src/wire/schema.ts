@@ -140,6 +140,13 @@ export const GetRetention: Method<object, { retain?: number }> = {
   answer: withFields({ retain: { id: 5, type: 'int64' } }),
 };
 
+/** The one field of `GetCluster` that the SDK reads: the node's clock. */
+export const GetClock: Method<object, { now?: number }> = {
+  path: '/dtask.v1.ClusterService/GetCluster',
+  ask: withFields({}),
+  answer: withFields({ now: { id: 28, type: 'int64' } }),
+};
+
 function withFields<T>(fields: Record<string, protobuf.IField>): Message<T> {
   return new Message(protobuf.Root.fromJSON({ nested: { Part: { fields } } }).lookupType('Part'));
 }
