@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import http2 from 'node:http2';
 import { connect, createServer, type AddressInfo } from 'node:net';
 import { after, test, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Client, Worker, task, type Task } from 'dtask';
 import { startScheduler } from 'dtask/testing';
 import { kill } from './kit.js';
-import { startProxy } from './proxies.js';
 
 const MEGABYTE = 'x'.repeat(1_000_000);
 const scheduler = await startScheduler();
@@ -61,12 +61,24 @@ test('a slow upload is not silence', async (t) => {
 
 test('a slow download is not silence', async (t) => {
   const download = task<string, string>('download', () => '');
-  assert.ok((await connectionsFor(download, MEGABYTE, await slowLink(t, node))) <= 1);
+  assert.equal(await connectionsFor(download, MEGABYTE, await slowLink(t, node)), 1);
 });
 
-test('a slow upload to a proxy, which sends no receipts, starts again at most once', async (t) => {
-  const proxy = await startProxy('nginx', node);
-  t.after(proxy.stop);
+test('a slow upload to a proxy that sends nothing meanwhile starts again once', async (t) => {
+  // With a small flow control window, its window updates would act as receipts.
+  const initialWindowSize = 64 << 20;
+  const upstream = http2.connect(`http://${node}`);
+  const proxy = http2.createServer({ settings: { initialWindowSize } });
+  proxy.on('session', (session) => session.setLocalWindowSize(initialWindowSize));
+  proxy.on('stream', (near, headers) => {
+    const far = upstream.request(headers).on('error', () => {});
+    far.on('response', (response) => (near.respond(response), far.pipe(near)));
+    near.on('error', () => {}).on('close', () => far.destroy());
+    near.pipe(far);
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => (proxy.close(), upstream.destroy()));
+  const address = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
   const upload = task<string, string>('proxied', () => MEGABYTE);
-  assert.ok((await connectionsFor(upload, '', await slowLink(t, proxy.address))) <= 2);
+  assert.equal(await connectionsFor(upload, '', await slowLink(t, address)), 2);
 });
