@@ -186,8 +186,16 @@ test('a map yields to the event loop, and is written in several batches', async 
     let hasTurned = false;
     setImmediate(() => (hasTurned = true));
     // Encoding the first input blocks for longer than a map may run without yielding.
-    const first = { toJSON: () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20) };
-    const last = { toJSON: () => (hasYielded ??= hasTurned) };
+    const first = {
+      get slow() {
+        return Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+      },
+    };
+    const last = {
+      get seen() {
+        return (hasYielded ??= hasTurned);
+      },
+    };
     return flow.map<unknown>('wide', 'unserved', [first, ...Array<number>(1_099).fill(0), last]);
   });
   await waitsFor(job.id, 'children');

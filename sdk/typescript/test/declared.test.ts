@@ -64,6 +64,16 @@ for (const [how, type] of [
   });
 }
 
+test("a step's declared labels do not drop those of its workflow", async () => {
+  const flow = steps().add('a', charge, 1);
+  const { id } = await client.submit(flow, undefined, {
+    require: { gpu: 'a100', disk: 'ssd' },
+    prefer: { rack: '7' },
+  });
+  const [{ require, prefer }] = (await fieldsOf(id))['steps'];
+  assert.deepEqual([require, prefer], [{ ...DECLARED.require, gpu: 'a100' }, MERGED.prefer]);
+});
+
 test('null removes a declared map', async () => {
   const { id } = await client.submit('charge', 1, { tags: null as never });
   assert.deepEqual((await client.get(id)).tags, {});

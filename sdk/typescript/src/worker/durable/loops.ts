@@ -36,7 +36,7 @@ export async function loop(
   if (resumed) reader.compare(call, input, resumed);
   // The later entries still descend from the recorded initial state.
   const fingerprint = resumed ? (resumed.fingerprint ?? 0) : input;
-  let state = resumed ? valueOf(resumed.value) : copyOf(halts, initial, place, below.length > 0);
+  let state = resumed ? valueOf(resumed.value) : copyOf(halts, initial, place, reader.isReplaying);
   const outer = reader.level;
   // A call that is made right beside this one must overlap it, instead of becoming part of its body.
   await Promise.resolve();
