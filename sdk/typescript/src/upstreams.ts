@@ -18,11 +18,7 @@ export function passedIn(bytes: Uint8Array): [name: string, passed: Passed][] {
 }
 
 /** Reads the upstreams of an assignment. `loaded` has their results from the store. */
-export function upstreamsOf(
-  bytes: Uint8Array,
-  _: string,
-  loaded?: Map<string, Uint8Array>,
-): Record<string, Upstream> {
+export function upstreamsOf(bytes: Uint8Array, loaded?: Map<string, Uint8Array>): Record<string, Upstream> {
   return Object.fromEntries(
     passedIn(bytes).map(([name, it]) => [name, upstream(name, it, loaded?.get(name))]),
   );

@@ -99,7 +99,7 @@ export function refuseChanges(changes: Change[], value: unknown, place: Place): 
 }
 
 /** Reads a value. Throws if the bytes are not JSON. */
-export function decode(bytes: Uint8Array, _?: Place): unknown {
+export function decode(bytes: Uint8Array): unknown {
   return parse(bytes).value;
 }
 

@@ -251,13 +251,10 @@ export class AttemptContext implements Context {
     return this.#attempt.assignment.step;
   }
   get upstreams(): Record<string, Upstream> {
-    return upstreamsOf(this.#attempt.assignment.upstreams, this.type, this.#attempt.upstreams);
+    return upstreamsOf(this.#attempt.assignment.upstreams, this.#attempt.upstreams);
   }
   get saved(): unknown {
-    return decode(this.#attempt.notes.saved ?? this.#attempt.assignment.saved, {
-      type: this.type,
-      name: 'saved',
-    });
+    return decode(this.#attempt.notes.saved ?? this.#attempt.assignment.saved);
   }
 
   // Bound, so that each can be handed on by itself.

@@ -13,7 +13,7 @@ export type Entry = Pick<JournalEntry, 'name' | 'kind' | 'state' | 'value'> & Pa
 export type Kind = Entry['kind'];
 
 /** Returns or throws what a settled entry holds. */
-export function read({ name, state, value, errorClass: stored }: Entry, _?: Place): unknown {
+export function read({ name, state, value, errorClass: stored }: Entry): unknown {
   if (state === 'timed_out') throw new TimedOut(`timed out waiting for the event \`${name}\``);
   if (state !== 'failed') return valueOf(value);
   const { error, errorClass = 'Fail' } = splitStepError(Buffer.from(value).toString(), stored);

@@ -34,7 +34,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
   }
   if (recorded) {
     reader.compare(call, fingerprint, recorded);
-    return read(recorded, place);
+    return read(recorded);
   }
   if (started) reader.compare(call, fingerprint, started);
   // The receiver may answer for the input that it first got with this key.
@@ -82,7 +82,7 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
     entry &&= await writer.write(identity ? { ...entry, ...identity } : entry);
     // The try is recorded, but the next call must wait. The worker reports the attempt once the body has ended.
     if (scope.isBusy) throw halts.interrupt(`the step \`${name}\` is still running`, { againAfter: 0 });
-    if (entry) return read(entry, place);
+    if (entry) return read(entry);
   }
 }
 
