@@ -2,10 +2,11 @@
 import { brand, isInstance } from './classes.js';
 import { splitError } from './error-class.js';
 import { CODES, type CallError } from './grpc.js';
+import type { Submitted } from './submitted.js';
 import { millis, type Duration } from './times.js';
 import { Error as Refusal, Status } from './wire/schema.js';
 
-/** Why the cluster refused, or why it could not be asked. `UNREACHABLE` is the SDK's own word. */
+/** Why the cluster refused, or why it could not be asked. `UNREACHABLE` and `RESULT_INEXACT` are the SDK's own. */
 export type Reason =
   | 'FIELD_INVALID'
   | 'CRON_INVALID'
@@ -36,6 +37,7 @@ export type Reason =
   | 'UNAUTHENTICATED'
   | 'FORBIDDEN'
   | 'INTERNAL'
+  | 'RESULT_INEXACT'
   | 'UNREACHABLE';
 
 /** The advice for a value that exceeds a limit of the cluster. */
@@ -84,6 +86,24 @@ export class DTaskError extends Error {
     readonly advice: string = fields.map(({ hint }) => hint).find(Boolean) ?? ADVICE[reason] ?? '',
   ) {
     super(advice ? `${detail} (${advice})` : detail);
+  }
+}
+
+/** Some tasks of a batch were refused, and the others were accepted. The `reason` is that of the first refusal. */
+export class BatchRefused<Output = unknown> extends DTaskError {
+  readonly #outcomes: (Submitted<Output> | DTaskError)[];
+
+  constructor(outcomes: (Submitted<Output> | DTaskError)[]) {
+    const refused = outcomes.filter((it) => it instanceof DTaskError);
+    const { reason, detail, fields, retryAfter, advice } = refused[0]!;
+    const summary = `${refused.length} of ${outcomes.length} tasks were refused, and \`outcomes\` shows which`;
+    super(reason, `${summary}; item ${outcomes.indexOf(refused[0]!)}: ${detail}`, fields, retryAfter, advice);
+    this.#outcomes = outcomes;
+  }
+
+  /** A handle or an error for each task, in order. It is a getter so that logging the error omits it. */
+  get outcomes(): (Submitted<Output> | DTaskError)[] {
+    return this.#outcomes;
   }
 }
 
@@ -156,7 +176,7 @@ export class Retry extends Error {
   }
 }
 
-brand({ DTaskError, TaskFailed, ChildFailed, WaitTimeout, Fail, TimedOut, Again, Retry });
+brand({ DTaskError, BatchRefused, TaskFailed, ChildFailed, WaitTimeout, Fail, TimedOut, Again, Retry });
 
 function delayOf(after: Duration): number {
   const delay = Math.max(0, millis(after));

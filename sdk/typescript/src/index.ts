@@ -32,7 +32,7 @@ export type {
   Flow,
   StepContext,
 } from './durable/index.js';
-export { Again, DTaskError, Fail, Retry, TaskFailed, TimedOut, WaitTimeout } from './errors.js';
+export { Again, BatchRefused, DTaskError, Fail, Retry, TaskFailed, TimedOut, WaitTimeout } from './errors.js';
 export type { FieldError, Reason } from './errors.js';
 export type { EventOptions, Events, MissedEvents, StatusEvent } from './events.js';
 export type { Hook } from './hooks.js';
@@ -74,5 +74,6 @@ export type {
   TaskInfo,
   TaskStatus,
 } from './views.js';
+export { shared } from './worker/capture.js';
 export { Worker } from './worker/worker.js';
 export type { WorkerOptions } from './worker/options.js';

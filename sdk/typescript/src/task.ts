@@ -78,7 +78,7 @@ export interface Upstream {
   error?: string;
   /** See `TaskFailed.errorClass`. */
   errorClass?: string;
-  /** What it returned. Throws `Fail` when that was too large to be handed on: `client.output` reads it then. */
+  /** What it returned. Throws if that is inexact, or was too large to be handed on: `client.output` reads it then. */
   readonly value: unknown;
   /**
    * Like `value`, but for a workflow it is the result that `client.lastResult` returns, not the status of each
@@ -129,6 +129,8 @@ export interface Runnable {
   readonly run: Run<any, unknown>;
   readonly schema?: StandardSchemaV1 | undefined;
   readonly retryRules?: RetryRules | undefined;
+  /** A worker reads `delivery` from these, so that it also applies to a task that was submitted by name. */
+  readonly policies?: Policies | undefined;
   /** For a hook, the client that fetches a large input or result. Default: the worker's cluster and access. */
   readonly client?: Client | undefined;
   /** Set by `durable`. A worker calls this function instead of `run`. */
@@ -187,6 +189,16 @@ export function task(
   run: Run<unknown, unknown>,
   options: TaskOptions & { schema?: StandardSchemaV1 } = {},
 ): Task<unknown, unknown> {
+  return define(type, run, options, false);
+}
+
+/** Checks and records the definition of a plain or a durable task type. */
+export function define(
+  type: string,
+  run: Run<unknown, unknown>,
+  options: TaskOptions & { schema?: StandardSchemaV1 },
+  isDurable: boolean,
+): Task<unknown, unknown> {
   // The options of a submit work as defaults too, although the types do not offer them.
   checkOptions(`task ${type}`, options, TASK, SUBMIT_ONLY);
   const { client, schema, retryOn, noRetryOn, ...policies } = options;
@@ -197,6 +209,6 @@ export function task(
       throw new TypeError(`task ${type}: ${name} must list error classes, such as [TypeError]`);
     }
   }
-  declare({ type, policies });
+  declare(type, policies, isDurable);
   return new Task(type, run, policies, client, schema, { retryOn, noRetryOn });
 }

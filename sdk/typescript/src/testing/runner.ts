@@ -177,6 +177,8 @@ function assignmentOf(
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(passed))),
     journal: null,
     storesErrorClass: true,
+    followsUnknownOutcome: false,
+    atMostOnce: false,
     movedFromUs: 0,
   };
 }
