@@ -6,7 +6,7 @@ import type { Store } from './blobs/store.js';
 import { SELECTION, act, count, filterOf } from './bulk.js';
 import type { BulkAction, BulkOptions, BulkResult, Selection } from './bulk.js';
 import { CALL, Calls, type Accepted, type CallOptions } from './calls.js';
-import { draft, hasSchema, nameOf, oneOff, refusal, sendBatch, withDefaults } from './drafts.js';
+import { draft, hasSchema, nameOf, oneOff, refusal, resolved, sendBatch, withDefaults } from './drafts.js';
 import type { AnyType, BatchItem, OutputOf, TypeOf } from './drafts.js';
 import { BatchRefused, DTaskError, TaskFailed, WaitTimeout } from './errors.js';
 import { watchEvents, type EventOptions, type Events } from './events.js';
@@ -111,7 +111,7 @@ export let submissionOf: <Result extends Submitted>(
   type: AnyType,
   input: unknown,
   given: SubmitOptions,
-  send: (options: SubmitOptions, generatedId: string) => Promise<Result>,
+  send: (type: AnyType, options: SubmitOptions, generatedId: string) => Promise<Result>,
 ) => Promise<Result>;
 
 export class Client {
@@ -121,13 +121,14 @@ export class Client {
 
   static {
     callsOf = (client) => client.#calls;
-    submissionOf = (client, type, input, given, send) => {
+    submissionOf = (client, named, input, given, send) => {
+      const type = resolved(named, client.#calls);
       checkOptions('submit', given, SUBMIT, client.#leftToMiddleware(given));
       // An id makes a resend harmless. A `requestId` would too, but it costs the cluster a second commit.
       const generatedId = randomUUID();
       const options = withDefaults(type, client.#hooks, given);
       const request = { type: nameOf(type), inputs: [input], options, generatedId };
-      return submit(withRegistered(client.#middleware), request, (final) => send(final, generatedId));
+      return submit(withRegistered(client.#middleware), request, (final) => send(type, final, generatedId));
     };
   }
 
@@ -145,7 +146,7 @@ export class Client {
     input: Input,
     given: SubmitOptions = {},
   ): Promise<Submitted<Json<Output>>> {
-    return submissionOf(this, type, input, given, async (options, generatedId) => {
+    return submissionOf(this, type, input, given, async (type, options, generatedId) => {
       const { id = generatedId, at, signal } = options;
       const delay = (at ?? undefined) === undefined ? options.in : undefined;
       const place = { type: nameOf(type), name: 'input' };
@@ -168,12 +169,13 @@ export class Client {
    * is refused, it rejects with `BatchRefused`.
    */
   async submitMany<Input, Output>(
-    type: TypeOf<Input, Output>,
+    named: TypeOf<Input, Output>,
     inputs: Input[],
     given: BatchOptions = {},
   ): Promise<Submitted<Json<Output>>[]> {
     checkOptions('submitMany', given, BATCH, this.#leftToMiddleware(given));
     const requestId = randomUUID();
+    const type = resolved(named, this.#calls);
     const request = { type: nameOf(type), inputs, options: withDefaults(type, this.#hooks, given) };
     return submit(withRegistered(this.#middleware), request, async ({ signal, ...options }) => {
       checkOptions(`task ${request.type}`, options, BATCH);
@@ -199,10 +201,11 @@ export class Client {
     const requestId = randomUUID();
     const request = { type: 'batch', inputs: list.map(({ input }) => input), options: given };
     return submit(withRegistered(this.#middleware), request, async ({ signal, ...shared }) => {
-      const resolved = list.map(({ type, input, ...own }) => {
+      const tasks = list.map(({ type: named, input, ...own }) => {
+        const type = resolved(named, this.#calls);
         return { type, input, options: withDefaults(type, this.#hooks, overlay(shared, own)) };
       });
-      return this.#handles(resolved, await sendBatch(this.#calls, resolved, { requestId, signal }));
+      return this.#handles(tasks, await sendBatch(this.#calls, tasks, { requestId, signal }));
     }).then(allAccepted) as never;
   }
 
@@ -238,12 +241,13 @@ export class Client {
   async schedule<Input, Output>(
     id: string,
     when: When,
-    type: TypeOf<Input, Output>,
+    named: TypeOf<Input, Output>,
     input: Input,
     options: ScheduleOptions = {},
   ): Promise<Submitted<Json<Output>>> {
     checkOptions('schedule', options, SCHEDULE);
     const { signal, ...policies } = options;
+    const type = resolved(named, this.#calls);
     const place = { type: nameOf(type), name: 'input' };
     const times = checkWhen(`schedule ${id}`, when);
     const task = { ...draft(type, input, place, withDefaults(type, this.#hooks, policies), times), id };

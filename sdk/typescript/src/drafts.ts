@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import { PATIENCE, type Accepted, type CallOptions, type Calls } from './calls.js';
 import type { SubmitOptions } from './client.js';
-import { declarationOf, type Declaration } from './declared.js';
+import { declarationOf } from './declared.js';
 import { DTaskError, errorOf } from './errors.js';
 import { hooksFor, type Hooks } from './hooks.js';
 import { inputCheck } from './input.js';
@@ -38,8 +38,9 @@ export function nameOf(type: AnyType): string {
   return typeof type === 'string' ? type : 'steps' in type ? 'steps' : type.type;
 }
 
-function definitionOf(type: AnyType): Declaration | undefined {
-  return typeof type === 'string' ? declarationOf(type) : 'steps' in type ? undefined : type;
+/** Replaces a name with its declaration, if the process has one for the cluster of `calls`. */
+export function resolved(type: AnyType, { cluster }: Calls): AnyType {
+  return typeof type === 'string' ? ((declarationOf(type, cluster.servers) as AnyType) ?? type) : type;
 }
 
 /** The options of a call, over those of the task's definition, over the client's hooks. */
@@ -49,7 +50,7 @@ export function withDefaults<Options extends Policies>(
   options: Options,
 ): Options {
   const inherited = hooksFor(nameOf(type), hooks);
-  const own = definitionOf(type)?.policies;
+  const own = typeof type === 'string' || 'steps' in type ? undefined : type.policies;
   if (!own && Object.keys(inherited).length === 0) return options;
   return { ...inherited, ...overlay(own, options) };
 }
@@ -64,7 +65,7 @@ export function draft(
   // A schema may restore what JSON changes, so `refusal` checks the changes in its input.
   const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
   const spec = specOf(place.type, payload, policies, when);
-  if (definitionOf(type)?.durable) spec.durable = true;
+  if (typeof type !== 'string' && !('steps' in type) && type.durable) spec.durable = true;
   if (typeof type === 'string' || !('steps' in type)) return spec;
   // The cluster gives a step the labels of its workflow only if it has none of its own.
   const merged = (step: Draft<Step>, name: 'require' | 'prefer') =>

@@ -56,7 +56,10 @@ export function hooksFor(type: string, hooks: Hooks): Hooks {
 
 function definitionOf(option: string, given: Hooks['onFinish']): Pick<Hook, 'type' | 'policies'> | undefined {
   if (given === undefined || given === null) return undefined;
-  const hook = typeof given === 'string' ? { type: given, policies: {}, ...declarationOf(given) } : given;
+  const hook =
+    typeof given === 'string'
+      ? { type: given, policies: {}, ...declarationOf(given), schema: undefined }
+      : given;
   if (typeof hook !== 'object' || !hook.type || !hook.policies) {
     throw new TypeError(`${option} must be a task or the name of a task type; wrap a function with task()`);
   }
@@ -65,7 +68,7 @@ function definitionOf(option: string, given: Hooks['onFinish']): Pick<Hook, 'typ
       `${option}: the durable function ${hook.type} cannot be a hook; use a task() that submits it`,
     );
   }
-  const others = Object.entries(defined({ ...hook.policies, schema: Object(hook).schema }))
+  const others = Object.entries(defined({ ...hook.policies, schema: hook.schema }))
     .filter(([name, value]) => name !== 'queue' && name !== 'retries' && value !== null)
     .map(([name]) => name);
   if (others.length === 0) return hook;

@@ -58,7 +58,9 @@ export function overlay<Options extends object>(
   const options: Policies = { ...defined(base), ...defined(given) };
   for (const name of MERGED) {
     const [under, over] = [base?.[name], options[name]];
-    if (under !== over && isRecord(under) && isRecord(over)) options[name] = { ...under, ...defined(over) };
+    if (under === over || !isRecord(under) || !isRecord(over)) continue;
+    // `undefined` removes a tag, but must not let a task run on other workers.
+    options[name] = { ...under, ...(name === 'tags' ? over : defined(over)) };
   }
   return options as Options;
 }

@@ -68,6 +68,14 @@ export function valueOf(bytes: Uint8Array): unknown {
   }
 }
 
+/** Whether the task's own worker has marked this result as inexact. */
+export function isMarked(bytes: Uint8Array): boolean {
+  return (
+    bytes[0] === INEXACT.charCodeAt(0) &&
+    Buffer.from(bytes.subarray(0, INEXACT.length)).toString() === INEXACT
+  );
+}
+
 export function isInexact(error: unknown): boolean {
   return error instanceof DTaskError && error.reason === 'RESULT_INEXACT';
 }
@@ -85,10 +93,8 @@ function textOf(bytes: Uint8Array): string {
 /** Throws if a result is marked as inexact or is not text. Warns if it may be a command's output that was cut. */
 function checkIntact(bytes: Uint8Array, source: Source): void {
   const { type = '' } = source;
-  if (bytes[0] === INEXACT.charCodeAt(0)) {
-    const [line = ''] = Buffer.from(bytes).toString().split('\n', 1);
-    if (line.startsWith(INEXACT)) throw inexact(source, line.slice(INEXACT.length), '');
-  }
+  if (isMarked(bytes))
+    throw inexact(source, Buffer.from(bytes.subarray(INEXACT.length)).toString().split('\n', 1)[0]!, '');
   if (!isUtf8(bytes)) throw inexact(source, 'result is not UTF-8', 'make the task encode it, as with base64');
   if (bytes.length < CUT_SIZES[0]! || (type && type !== 'exec')) return;
   if (![bytes.length, Buffer.byteLength(textOf(bytes))].some((size) => CUT_SIZES.includes(size))) return;

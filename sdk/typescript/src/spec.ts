@@ -16,9 +16,16 @@ const KINDS = { at: { at: true }, in: { in: true }, every: INTERVAL, cron: CRON 
 const WHEN: Known<When> = { ...KINDS.at, ...KINDS.in, ...KINDS.every, ...KINDS.cron };
 
 /** The values, as JSON, that ask for the fire times that a task has without the option. */
-const NEUTRAL: Record<string, string> = { except: '[]', calendars: '[]', from: '"start"', maxRuns: '1' };
+const NEUTRAL: Record<string, string> = {
+  timezone: '"UTC"',
+  except: '[]',
+  calendars: '[]',
+  from: '"start"',
+  maxRuns: '1',
+};
 /** The overlap policies that act on a later task with the same concurrency key. */
-const DEBOUNCES = /^(buffer[-_](one|latest)|(cancel|terminate)[-_]running)$/;
+const REPLACES = /^(buffer[-_](one|latest)|(cancel|terminate)[-_]running)$/;
+const DEBOUNCES = /^buffer[-_]latest$/;
 
 /** Converts the values of a kind. The encoder checks those of the other kinds. */
 const CONVERT: Record<string, (value: any) => unknown> = {
@@ -64,8 +71,9 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
   // The encoder would replace it, and different keys would become equal.
   if (policies.unique?.isWellFormed?.() === false)
     throw new TypeError(`task ${type}: unique has half of a surrogate pair; pass well-formed text`);
-  if (policies.unique && DEBOUNCES.test(policies.overlap ?? '')) {
-    const effect = `unique keeps the first input, so overlap ${policies.overlap} would never see a later one`;
+  const { unique, key, overlap } = policies;
+  if (unique && (key === unique ? REPLACES : DEBOUNCES).test(overlap ?? '')) {
+    const effect = `unique keeps the first input, so overlap ${overlap} would not see a later one`;
     throw new TypeError(`task ${type}: ${effect}; pass only one of them`);
   }
   const spec: Draft<TaskSpec> = { type, payload };

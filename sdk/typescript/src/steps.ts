@@ -1,6 +1,6 @@
 // A task that is made of others, each of which begins when those before it have ended.
 import { sharedClient, type ScheduleOptions, type SubmitOptions } from './client.js';
-import { declarationOf } from './declared.js';
+import { declarationOf, type Declaration } from './declared.js';
 import type { DTaskError } from './errors.js';
 import { checkInput } from './input.js';
 import { checkOptions, defined, overlay } from './options.js';
@@ -40,7 +40,8 @@ export class Steps<Name extends string = never> {
     input: Input,
     given: StepOptions<Name> = {},
   ): Steps<Name | Next> {
-    const own = typeof type === 'string' ? { type, schema: undefined, ...declarationOf(type) } : type;
+    const own: Declaration =
+      typeof type === 'string' ? (declarationOf(type) ?? { type, policies: {} }) : type;
     if (own.durable) {
       const advice = 'submit it by itself, and order it with afterTask';
       throw new TypeError(`step ${name}: the durable function ${own.type} cannot be a step; ${advice}`);

@@ -1,6 +1,6 @@
 // Refuses a submit that the cluster would move to another namespace, or drop as a repeat of its own caller.
 import type { Accepted, CallOptions, Calls } from './calls.js';
-import { DTaskError } from './errors.js';
+import { BatchRefused, DTaskError } from './errors.js';
 import { roleOf } from './roles.js';
 import { ignore } from './schedules.js';
 import type { Draft } from './wire/message.js';
@@ -59,10 +59,17 @@ export function callerId(): string | undefined {
   return id && roleOf(id).role === 'step' ? roleOf(id).root : id;
 }
 
+class OwnSuccessor extends DTaskError {}
+
+/** Whether a submit or a batch was refused for this reason, which no retry of the handler can change. */
+export function isOwnSuccessor(error: unknown): boolean {
+  return error instanceof BatchRefused ? error.outcomes.some(isOwnSuccessor) : error instanceof OwnSuccessor;
+}
+
 export function successorError({ type, unique }: Draft<TaskSpec>): DTaskError {
   const key = unique ? 'unique key' : 'id';
   const detail = `task ${type} was not created, because the task that submits it has the same ${key}`;
-  return new DTaskError('ID_CONFLICT', detail, [], undefined, `use another ${key}, or throw Again`);
+  return new OwnSuccessor('ID_CONFLICT', detail, [], undefined, `use another ${key}, or throw Again`);
 }
 
 /** Only a node knows the namespace of an access token. It omits that namespace from the names that it returns. */

@@ -2,8 +2,8 @@
 import type { StandardSchemaV1 } from '@standard-schema/spec';
 import type { CallOptions } from './calls.js';
 import { brand } from './classes.js';
-import type { Client, ScheduleOptions, SubmitOptions } from './client.js';
-import { sharedClient } from './client.js';
+import type { ScheduleOptions, SubmitOptions } from './client.js';
+import { Client, callsOf, sharedClient } from './client.js';
 import { declare } from './declared.js';
 import type { DurableRun } from './durable/index.js';
 import { hookFields } from './hooks.js';
@@ -209,6 +209,8 @@ export function define(
       throw new TypeError(`task ${type}: ${name} must list error classes, such as [TypeError]`);
     }
   }
-  declare(type, policies, isDurable);
+  // A test may pass a fake client.
+  const servers = client instanceof Client ? callsOf(client).cluster.servers : undefined;
+  declare({ type, policies, schema, durable: isDurable }, servers);
   return new Task(type, run, policies, client, schema, { retryOn, noRetryOn });
 }

@@ -3,6 +3,8 @@ import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { Client, durable, steps, task, type Outcome, type Policies } from 'dtask';
 import { capture, startScheduler } from 'dtask/testing';
+import { z } from 'zod';
+import { freeAddress } from './kit.js';
 
 const DECLARED = {
   queue: 'bank',
@@ -74,7 +76,27 @@ test("a step's declared labels do not drop those of its workflow", async () => {
   assert.deepEqual([require, prefer], [{ ...DECLARED.require, gpu: 'a100' }, MERGED.prefer]);
 });
 
-test('null removes a declared map', async () => {
+test('the declared schema applies to a name', async () => {
+  task('remind', () => {}, { schema: z.object({ due: z.date() }) });
+  const input = { due: new Date(0) };
+  assert.equal((await client.submit('remind', input)).created, true);
+  assert.equal((await client.submit(steps().add('a', 'remind', input), undefined)).created, true);
+  await assert.rejects(client.submit('remind', { due: 5 }), /invalid input for task remind/);
+});
+
+test("a name gets the declaration of the client's own cluster, and not that of another", async () => {
+  const queueOf = async () => (await client.get((await client.submit('cleanup', 1)).id)).queue;
+  task('cleanup', () => {}, { queue: 'theirs', client: new Client({ servers: await freeAddress() }) });
+  assert.equal(await queueOf(), 'default');
+  task('cleanup', () => {}, { queue: 'unbound' });
+  assert.equal(await queueOf(), 'unbound');
+  task('cleanup', () => {}, { queue: 'ours', client: new Client(scheduler) });
+  assert.equal(await queueOf(), 'ours');
+});
+
+test('null removes a declared map, and undefined a declared tag', async () => {
+  const untagged = await client.submit('charge', 1, { tags: { team: undefined as never, user: 'ada' } });
+  assert.deepEqual((await client.get(untagged.id)).tags, { user: 'ada' });
   const { id } = await client.submit('charge', 1, { tags: null as never });
   assert.deepEqual((await client.get(id)).tags, {});
 });

@@ -14,6 +14,8 @@ import { warningsOf } from './warnings.js';
 
 const echo = task('echo', (value: unknown) => value);
 const strict = task('strict', () => {}, { schema: z.number() });
+/** The same type as a client without the schema declares it. */
+const unchecked = task('strict', (_: string) => {});
 const hooks: [id: string, input: unknown][] = [];
 const hook = task('hook', ({ input }: Outcome, { taskId }) => void hooks.push([taskId, input]));
 const report = task('report', (_: void, { progress, attempt }) => {
@@ -30,7 +32,7 @@ test('inline gives a hook the same id as a new cluster, and an input that does n
   const scenario = async () => {
     await (await client.submit(steps().add('a', echo, 1), undefined)).result();
     for (const [at, id] of ['first', 'second'].entries()) {
-      await client.submit('strict', 'text', { id, retries: 0, onFailure: hook });
+      await client.submit(unchecked, 'text', { id, retries: 0, onFailure: hook });
       while (hooks.length <= at) await sleep(10);
     }
     return hooks.splice(0);

@@ -84,7 +84,8 @@ test('an asynchronous schema is awaited', async () => {
 });
 
 test('a mismatch in the worker is retried', async () => {
-  const accepted = await client.submit('order', { ...bad, due: bad.due.toJSON() });
+  const unchecked = task('order', (_: unknown) => {}, order.policies);
+  const accepted = await client.submit(unchecked, { ...bad, due: bad.due.toJSON() });
   await assert.rejects(accepted.result(), PATH);
   assert.equal((await client.wait(accepted.id)).attempts, 2);
   assert.equal((await attempt(order, bad)).isFinal, false);

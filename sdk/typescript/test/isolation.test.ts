@@ -50,6 +50,17 @@ test('a submit that the handler does not await is captured too', async () => {
   assert.equal((await late).created, true);
 });
 
+test('a submit that the handler leaves to a timer of its module is captured too', async (t) => {
+  const waiting: ((job: Promise<unknown>) => void)[] = [];
+  const timer = setInterval(() => waiting.pop()?.(real.submit(mail, 'buffered')), 5);
+  t.after(() => clearInterval(timer));
+  const buffering = task(
+    'buffering',
+    async () => void (await new Promise((resolve) => waiting.push(resolve))),
+  );
+  assert.equal((await attempt(buffering, undefined)).outcome, 'succeeded');
+});
+
 test('capture lists them, and a wait for one names the helper that can run it', async (t) => {
   const waits = task('waits', async () => (await mail.submit('a')).result());
   await assert.rejects(run(waits, undefined), /never runs/);

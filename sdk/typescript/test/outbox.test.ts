@@ -132,6 +132,20 @@ for (const [name, url] of Object.entries(urls)) {
       if (workflow) assert.equal(await workflow.lastResult(), 'step');
     });
 
+    test('a job takes an edited task only if its own row has created it', async (t) => {
+      const { client, add, relay, drained } = await open(t, url);
+      const [earlier, own] = [`${name}-edited`, `${name}-edited-later`];
+      await client.submit(note, 1, { id: earlier, in: '1h' });
+      await client.update(earlier, { input: 2, when: { in: 0 } });
+      await client.wait(earlier);
+      await assert.rejects((await add(note, 3, { id: earlier }, 'ROLLBACK')).result(), /rolled back/);
+      const job = await add(note, 4, { id: own, in: '1h' });
+      relay();
+      await drained();
+      await client.update(own, { input: 5, when: { in: 0 } });
+      assert.equal(await job.result(), 5);
+    });
+
     test('an id that would move the task to another namespace inserts nothing', async (t) => {
       const { add, rows } = await open(t, url);
       await assert.rejects(add(note, 1, { id: 'order/7' }), /namespace order/);

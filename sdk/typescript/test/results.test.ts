@@ -34,8 +34,17 @@ const saga = durable('saga', async (_: void, flow) => {
   return new Date(0);
 });
 
+let isWaiting = false;
+const pricing = durable('pricing', async (_: void, flow) => {
+  const price = await flow.call('price', 'exec', { argv: ['printf', '19.90'] }).catch(() => 'caught');
+  await flow.step('charge', () => {});
+  isWaiting = true;
+  await flow.event('go');
+  return price;
+});
+
 const folder = temporary();
-const tasks = [give, quote, follow, ignore, hook, parent, saga];
+const tasks = [give, quote, follow, ignore, hook, parent, saga, pricing];
 const scheduler = await startScheduler({ tasks, store: new FolderStore(folder) });
 const client = new Client(scheduler);
 after(() => scheduler.stop().then(() => rmSync(folder, { recursive: true })));
@@ -140,6 +149,18 @@ test('inline treats an inexact result as a cluster does', async (t) => {
   await assert.rejects(job.result(), inexact(job.id, /result\.due/));
   assert.equal(recording.submitted[0]!.status, 'succeeded');
   assert.throws(() => recording.submitted[0]!.result, inexact(job.id, /result\.due/));
+});
+
+test("a command's inexact output stops a durable run, unless the run has already continued with it", async (t) => {
+  const worker = start('work', '--allow-exec', '--server', scheduler.servers.join());
+  t.after(() => (configure({ exactValues: true }), kill(worker)));
+  await assert.rejects((await client.submit(pricing, undefined)).result(), { detail: /result is 19\.90/ });
+  configure({ exactValues: false });
+  const job = await client.submit(pricing, undefined);
+  await until(() => isWaiting);
+  configure({ exactValues: true });
+  await job.send('go');
+  assert.equal(await job.result(), 19.9);
 });
 
 test("a command's output is refused if reading would change it", async (t) => {

@@ -21,7 +21,6 @@ const chain = task(
       ? client.submitBatch([{ type: chain, input, ...options }])
       : client.submit(chain, input, options));
   },
-  { retries: 0 },
 );
 const restart = task('restart', async (): Promise<void> => void (await submitCycle()), { retries: 0 });
 const submitCycle = () => client.submit(steps().add('a', restart, undefined), undefined, { unique: 'cycle' });
@@ -49,7 +48,12 @@ test('the options of a submit also serve the later calls, unless those start wor
 });
 
 test('a schedule takes options whose values ask for its own fire times', async () => {
-  const hourly = await client.schedule('hourly', untyped({ every: '1h', except: [] }), 'idle', 1);
+  const hourly = await client.schedule(
+    'hourly',
+    untyped({ every: '1h', except: [], timezone: 'UTC' }),
+    'idle',
+    1,
+  );
   const once = await client.schedule('once', untyped({ at, maxRuns: 1 }), 'idle', 1);
   assert.deepEqual([hourly.created, once.created], [true, true]);
 });
@@ -101,6 +105,9 @@ test('a unique key that would defeat a debounce is refused', async () => {
   const declared = task('reindex', () => {}, { unique: 'k' });
   await assert.rejects(client.submit(declared, undefined, debounce), /keeps the first input/);
   assert.equal((await client.submit('index', 1, debounce)).created, true);
+  const replacing = { key: 'doc', in: '1h', overlap: 'buffer_one' } as const;
+  await assert.rejects(client.submit('index', 1, { ...replacing, unique: 'doc' }), /keeps the first input/);
+  assert.equal((await client.submit('index', 1, { ...replacing, unique: 'doc:7' })).created, true);
 });
 
 test("a handler's submit is refused if its own task would absorb it", async () => {
@@ -108,6 +115,7 @@ test("a handler's submit is refused if its own task would absorb it", async () =
     for (const options of [{ unique: 'a' }, { id: `own-${isBatch}` }]) {
       const job = await client.submit(chain, { ...options, ...(isBatch && { isBatch }) }, options);
       await assert.rejects(job.result(), /task chain was not created.*same (id|unique key).*throw Again/);
+      assert.equal((await client.wait(job.id)).attempts, 1);
     }
   }
   await assert.rejects((await submitCycle()).result(), /task steps was not created/);

@@ -1,7 +1,7 @@
 // Children and compensations of a durable function: their types, and their form in a journal write.
 import { inspect } from 'node:util';
 import type { Blobs } from '../blobs/blobs.js';
-import { declarationOf } from '../declared.js';
+import { declarationOf, type Declaration } from '../declared.js';
 import type { OutputOf } from '../drafts.js';
 import { USE_STORE } from '../errors.js';
 import { checkInput } from '../input.js';
@@ -95,7 +95,7 @@ export class ChildTask {
   /** The encoded `TaskSpec`, without a payload. */
   spec(): Buffer {
     checkOptions(this.#call, this.#options, CHILD, NOT_FOR_CHILDREN);
-    const declared = this.#task ?? declarationOf(this.type);
+    const declared = this.#declared;
     // As for a workflow step, a declared display name applies only when the task is submitted by itself.
     const given = overlay(declared?.policies, { name: null, ...this.#options });
     const policies = Object.fromEntries(Object.entries(given).filter((it) => (it[1] ?? null) !== null));
@@ -120,8 +120,13 @@ export class ChildTask {
 
   /** Applies the task's schema and the rule for values, as a submit does. */
   async check(entry: string, input: unknown, payload: Uint8Array): Promise<void> {
-    const error = await checkInput(this.#place(entry), this.#task?.schema, input, payload);
+    const error = await checkInput(this.#place(entry), this.#declared?.schema, input, payload);
     if (error) throw error;
+  }
+
+  /** A replay that creates no child does not read this. */
+  get #declared(): Declaration | undefined {
+    return this.#task ?? declarationOf(this.type);
   }
 
   #place(step: string): Place {

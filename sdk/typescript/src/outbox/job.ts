@@ -1,4 +1,5 @@
 // The handle of a task in the outbox, which waits for its row to be relayed before it asks the cluster.
+import { isDeepStrictEqual } from 'node:util';
 import type { CallOptions } from '../calls.js';
 import { callsOf, type Client, type ResultOptions } from '../client.js';
 import { testing } from '../diversion.js';
@@ -8,7 +9,7 @@ import { performance, sleep } from '../timers.js';
 import { millis } from '../times.js';
 import type { Progress } from '../views.js';
 import { GetClock, TaskService as service, TaskSpec } from '../wire/schema.js';
-import { WINDOW, mayBeOf } from './review.js';
+import { WINDOW, workOf } from './review.js';
 
 /** The first and the longest pause, in milliseconds, between two looks at the row. */
 const [PAUSE_MIN, PAUSE_MAX] = [20, 500];
@@ -86,11 +87,14 @@ export class OutboxJob<Output> extends Submitted<Output> {
     if (!this.#spec) return;
     const calls = callsOf(this.#client);
     const task = await calls.ask(service.getTask, { id: this.id }, { signal });
-    if (!mayBeOf(task, TaskSpec.decode(this.#spec))) throw this.#notFound(MISSING);
-    if (task.finishedAt === undefined || testing.substitute) return;
+    const isSameWork = isDeepStrictEqual(workOf(task), workOf(TaskSpec.decode(this.#spec)));
+    if (isSameWork && (task.finishedAt === undefined || testing.substitute)) return;
+    if (!isSameWork && task.revision <= 1) throw this.#notFound(MISSING);
+    // This machine's clock may differ from the cluster's.
     const { now = 0 } = await calls.ask(GetClock, {}, { signal });
-    const finishedAgo = (now - task.finishedAt) / 1_000;
-    if (finishedAgo > WINDOW + performance.now() - this.#insertedAt) throw this.#notFound(MISSING);
+    const insertedAt = now - (performance.now() - this.#insertedAt) * 1_000;
+    const isOwn = isSameWork ? task.finishedAt! >= insertedAt - WINDOW * 1_000 : task.createdAt >= insertedAt;
+    if (!isOwn) throw this.#notFound(MISSING);
   }
 
   #notFound(cause: string): DTaskError {

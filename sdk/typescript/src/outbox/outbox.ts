@@ -115,7 +115,7 @@ export class Outbox {
     given: SubmitOptions = {},
   ): Promise<Prepared<Json<Output>>> {
     let row: NewRow | undefined;
-    const job = await submissionOf(this.#client(), type, input, given, async (options, id) => {
+    const job = await submissionOf(this.#client(), type, input, given, async (type, options, id) => {
       row = await drive(this.#rowOf(type, input, options, id));
       return this.#job(row, async () => undefined);
     });
@@ -127,7 +127,7 @@ export class Outbox {
     // The insert must run in the transaction that is open at this call. Comparing the two ids detects autocommit
     // mode, a wrapped pool, and a COMMIT or ROLLBACK that did not wait for this call.
     const [{ id: transaction }] = (await connection.query('SELECT txid_current()::text AS id')).rows;
-    return submissionOf(this.#client(), type, input, given, async (options, id) => {
+    return submissionOf(this.#client(), type, input, given, async (type, options, id) => {
       const row = await drive(this.#rowOf(type, input, options, id));
       const [inserted] = (await connection.query(INSERT.postgres, [row.taskId, row.spec, transaction])).rows;
       if (!inserted) throw noTransaction();
@@ -153,7 +153,7 @@ export class Outbox {
     let job: Submitted | undefined;
     let failure: unknown;
     let hasReturned = false;
-    const chain = submissionOf(this.#client(), type, input, given, async (options, id) => {
+    const chain = submissionOf(this.#client(), type, input, given, async (type, options, id) => {
       try {
         if (hasReturned) throw mustWait();
         const row = drive(this.#rowOf(type, input, options, id));

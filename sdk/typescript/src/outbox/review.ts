@@ -41,7 +41,7 @@ export async function review(
   const finishedAt = (task.finishedAt ?? Infinity) / 1_000;
   // An application can use its own id again once that is free, even a UUID.
   const isEarlier = finishedAt < row.dueAt - MARGIN;
-  const isSame = mayBeOf(task, spec);
+  const isSame = task.revision > 1 || isDeepStrictEqual(workOf(task), workOf(spec));
   if (!isEarlier && UUID.test(spec.id) && isSame) return 'accepted';
   return wallClock() - finishedAt <= RESERVED || (isEarlier && row.tries === 0) ? 'send' : 'unknown';
 }
@@ -79,11 +79,6 @@ async function retentionOf(calls: Calls, spec: TaskSpec, signal: AbortSignal): P
   return source.retain && source.retain > 0 ? source.retain : Infinity;
 }
 
-/** Whether a task has the type and input of `spec`, or has been edited, so that it may have had them. */
-export function mayBeOf(task: Task, spec: TaskSpec): boolean {
-  return task.revision > 1 || isDeepStrictEqual(workOf(task), workOf(spec));
-}
-
-function workOf({ type, payload, steps }: Pick<TaskSpec, 'type' | 'payload' | 'steps'>): unknown {
+export function workOf({ type, payload, steps }: Pick<TaskSpec, 'type' | 'payload' | 'steps'>): unknown {
   return (steps.length > 0 ? steps : [{ type, payload }]).map((it) => [it.type, Buffer.from(it.payload)]);
 }

@@ -29,7 +29,7 @@ import type { Warn } from '../worker/durable/warnings.js';
 import { Scope } from '../worker/scope.js';
 import { STOP_GRACE } from '../worker/timings.js';
 import type { Writes } from '../worker/durable/writes.js';
-import { isolated } from './isolation.js';
+import { divertAll, isolated } from './isolation.js';
 import { MemoryCluster } from './memory-cluster.js';
 
 /** Every attempt has a higher one, as in a cluster. */
@@ -209,10 +209,13 @@ export async function runAssignment(
     );
   });
   const capture = new Capture(options);
+  const cluster = new MemoryCluster('a test without a scheduler');
+  const substitute = cluster.answer.bind(cluster);
+  // `check` may run inside an application, whose other requests must reach its cluster.
+  const restore = writes ? undefined : divertAll(substitute);
   try {
     // The handler inherits the async context in which its capture is opened.
-    const cluster = new MemoryCluster('a test without a scheduler');
-    isolated(cluster.answer.bind(cluster), () => capture.open());
+    isolated(substitute, () => capture.open());
     const context = new AttemptContext(tried);
     const scope = new Scope(capture, tried, () => {}, console.error);
     const replay = writes && new Replay(task, scope, writes, blobs, warn);
@@ -224,6 +227,7 @@ export async function runAssignment(
     report.output &&= await blobs.load(report.output);
     return { report, saved: tried.notes.saved ?? assignment.saved };
   } finally {
+    restore?.();
     capture.close();
     done.abort();
     late.catch(() => {});

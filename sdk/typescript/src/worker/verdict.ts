@@ -3,6 +3,7 @@ import { StoreError } from '../blobs/store.js';
 import { classesOf, isInstance, type Class } from '../classes.js';
 import { Again, ChildFailed, Fail, Retry } from '../errors.js';
 import { isInexact } from '../results.js';
+import { isOwnSuccessor } from '../submit-checks.js';
 import type { RetryRules } from '../task.js';
 
 /** In a group, the earliest of these wins. */
@@ -24,8 +25,9 @@ export function verdictOf(error: unknown, rules: RetryRules, groups = new Set<un
   if (error instanceof Again) return { action: 'again', after: error.after, error };
   if (error instanceof Retry) return { action: 'retry after', after: error.after, error };
   const { retryOn, noRetryOn } = rules;
-  // A retry would find the same inexact result, or repeat the work that has produced it.
-  if (isOneOf(error, [Fail, ChildFailed]) || isInexact(error)) return { action: 'fail', error };
+  if (isOneOf(error, [Fail, ChildFailed])) return { action: 'fail', error };
+  // A retry would repeat the handler's work, and end in the same refusal.
+  if (isInexact(error) || isOwnSuccessor(error)) return { action: 'fail', error };
   // The rules describe the handler's own errors, so only a rule that names this class applies to it.
   if (error instanceof StoreError)
     return { action: noRetryOn?.includes(StoreError) ? 'fail' : 'retry', error };

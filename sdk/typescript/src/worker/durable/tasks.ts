@@ -9,7 +9,7 @@ import {
   type StartedChild,
 } from '../../durable/child.js';
 import { ChildFailed, Fail, USE_STORE } from '../../errors.js';
-import { resultOf } from '../../results.js';
+import { isMarked, resultOf, valueOf } from '../../results.js';
 import { roleOf } from '../../roles.js';
 import type { Engine } from './engine.js';
 import { NOTHING, type Entry } from './entries.js';
@@ -125,11 +125,13 @@ export class Tasks {
   /** Returns or throws what `Submitted.result` would for a child of this type, or suspends. */
   resultOf({ name, state, value, errorClass, childNumber }: Entry, type: string): unknown {
     if (state === 'succeeded') {
-      const { taskId } = this.#engine.scope.attempt.assignment;
-      return resultOf(value, {
-        id: childNumber ? childId(taskId, childNumber) : `${name} of ${taskId}`,
-        type,
-      });
+      const { scope, reader, halts } = this.#engine;
+      const { taskId } = scope.attempt.assignment;
+      const source = { id: childNumber ? childId(taskId, childNumber) : `${name} of ${taskId}`, type };
+      if (isMarked(value)) return resultOf(value, source);
+      // An earlier release may have continued with output that reading changes, such as `1.10`. For a new result,
+      // the error cannot be caught, so that no replay takes another branch.
+      return reader.isReplaying ? valueOf(value) : halts.orFail(() => resultOf(value, source));
     }
     if (state === 'failed' || state === 'cancelled') {
       const [id = '', ...lines] = Buffer.from(value).toString().split('\n');
