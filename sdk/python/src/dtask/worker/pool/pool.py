@@ -295,7 +295,9 @@ class Pool:
         self._processes.remove(process)
         if attempt := process.attempt:
             attempt.handle = None
-            self._owner.finish(attempt, process.ending or _crash(process, attempt, self._owner.is_at_most_once(attempt)))
+            self._owner.finish(
+                attempt, process.ending or _crash(process, attempt, self._owner.is_at_most_once(attempt))
+            )
         elif not process.retired and not process.ready:
             self._start_failed(process.start_error or f"it {process.describe_exit()} while importing the app")
         elif not process.retired:
