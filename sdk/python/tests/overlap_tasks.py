@@ -13,12 +13,13 @@ from multiprocessing import get_context
 from pathlib import Path
 
 import dtask
-from dtask.worker import spawned
+from dtask.worker import host, spawned
 from dtask.worker.pool import pool
 
 app = dtask.App(os.environ.get("APP_NAME", ""))
 threads, processes = ThreadPoolExecutor(8), ProcessPoolExecutor(1, get_context("spawn"))
 spawned.STUCK_AFTER = float(os.environ.get("STUCK_AFTER", spawned.STUCK_AFTER))
+host.EXIT_DELAY = 0
 pool.IDLE_MAX = float(os.environ.get("IDLE_MAX", pool.IDLE_MAX))
 # Longer than the grace period, so that the worker's attempt to interrupt the work fails.
 SLOW = 7
@@ -63,6 +64,20 @@ async def times_out_in_an_executor() -> None:
 async def fails_beside_to_thread() -> None:
     seconds = patience(name())
     await asyncio.wait_for(asyncio.to_thread(write, name()), seconds)
+
+
+@app.task
+async def fails_beside_a_sibling_of_gather() -> None:
+    async def check(is_first: bool) -> None:
+        assert not is_first
+
+    async def sibling() -> None:
+        note(name(), "start")
+        Path(f"{name()}.tried").touch()
+        await asyncio.sleep(2)
+        note(name(), "end")
+
+    await asyncio.gather(check(patience(name()) == 1), sibling())
 
 
 @app.task

@@ -22,6 +22,7 @@ RETRIED = [
     "times_out_in_to_thread",
     "times_out_in_an_executor",
     "fails_beside_to_thread",
+    "fails_beside_a_sibling_of_gather",
     "fails_beside_a_process_pool",
     "fails_beside_a_subprocess",
     "step_times_out",

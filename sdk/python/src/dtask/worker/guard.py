@@ -8,8 +8,10 @@ import os
 import select
 import subprocess
 import sys
+import weakref
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 
 from dtask import clock
 from dtask.worker import init, mark, watchdog
@@ -17,6 +19,12 @@ from dtask.worker import init, mark, watchdog
 _NOTHING_RUNS = 0.0
 # The worker must exit before its lease ends, even if the watchdog does not read.
 _HAND_OVER_SECONDS = 0.3
+
+
+def _close(reference: weakref.ref[subprocess.Popen[bytes]]) -> None:
+    """A forked child must not hold the watchdog's pipe, whose closing shows that the worker is gone."""
+    if (process := reference()) and process.stdin:
+        process.stdin.close()
 
 
 class Guard:
@@ -37,6 +45,7 @@ class Guard:
         self._process = subprocess.Popen(
             line, stdin=subprocess.PIPE, start_new_session=True, bufsize=0, pass_fds=init.keep_alive
         )
+        os.register_at_fork(after_in_child=partial(_close, weakref.ref(self._process)))
         self._say(self._will + b"".join(watchdog.RECORD.pack(self.told, group) for group in self._groups))
 
     def watch_group(self, group: int) -> None:

@@ -42,6 +42,8 @@ PROGRESS_PERIOD = 0.25
 BLOCKED = 2.0
 # After the drain timeout a handler gets its grace period and 2 s to die of the kill. Then it counts as stuck.
 STUCK_AFTER = lease.STOP_GRACE + 2.0
+# A worker that cannot start over waits this much longer for stuck work, because its exit ends a whole program.
+EXIT_DELAY = 50.0
 
 
 _LEAVING = (w.ATTEMPT_OUTCOME_INTERRUPTED, "the worker is shutting down")
@@ -123,7 +125,7 @@ class Host:
                 "If it is still running %.0f s after the request, the worker process has to end; "
                 "set a timeout on blocking calls",
                 describe(attempt),
-                spawned.STUCK_AFTER,
+                spawned.STUCK_AFTER + (0 if self._replace else EXIT_DELAY),
             )
         self._runner(attempt).kill(attempt)
 
@@ -174,17 +176,18 @@ class Host:
     def _check_stuck(self, now: float) -> None:
         """Empties the process if it holds work that cannot be stopped, so that its end harms no other task."""
         running = self._attempts.running.values()
+        now -= 0 if self._replace else EXIT_DELAY
         stuck = [it for it in running if it.spawned and now >= it.spawned.stuck_at]
         if stuck and not self._has_stuck_work:
             log.error(
                 "%s has work that cannot be stopped; the worker lets at-most-once tasks finish, "
-                "requeues the others, and then ends its process",
+                "requeues the others, and then ends its process. Start work that tasks share under dtask.shared()",
                 describe(stuck[0]),
             )
             self._has_stuck_work = self.draining = True
             self._wake()
         if self._has_stuck_work and not any(self.is_at_most_once(it) for it in running if it not in stuck):
-            self._interrupt_at, self.exit_if_stuck = now, True
+            self._interrupt_at, self.exit_if_stuck = lease.now(), True
 
     def is_at_most_once(self, attempt: Attempt) -> bool:
         """Whether the task was submitted that way, or its function is declared so."""

@@ -3,10 +3,10 @@
 That is each `subprocess.Popen`, which asyncio's subprocesses also use, each subprocess of uvloop, each
 `multiprocessing.Process`, and each call in an executor of `concurrent.futures`, as by `asyncio.to_thread`. These
 classes have no hooks, so `install` wraps their methods. The work belongs to the attempt that has started it, except
-under `shared`.
+under `shared`. The same holds for the coroutines that a failed `asyncio.gather` leaves running.
 
-Plain threads, asyncio tasks and the members of process pools are not tracked, because libraries start them on first use
-and then share them between attempts.
+Plain threads, other asyncio tasks and the members of process pools are not tracked, because libraries start them on
+first use and then share them between attempts.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from enum import IntEnum
 from functools import cache, partial, wraps
 from multiprocessing.process import BaseProcess
 from typing import Any
+from weakref import WeakSet
 
 from dtask.errors import Cancelled
 from dtask.worker import forks, lease, subprocesses
@@ -39,6 +40,7 @@ POLL = 0.02
 _POOL_PACKAGES = ("multiprocessing", "concurrent", "joblib", "loky")
 
 current: ContextVar[Spawned | None] = ContextVar("dtask_spawned", default=None)
+_worker_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 
 
 @contextmanager
@@ -83,7 +85,7 @@ class Spawned:
         self.attempt = attempt
         self._processes: dict[Subprocess, Phase] = {}
         self._calls: dict[Future[Any], tuple[_Call | None, Phase]] = {}
-        """A call in another process has no `_Call`, and cannot be interrupted."""
+        """A coroutine or a call in another process has no `_Call`."""
 
     def add_process(self, process: Subprocess) -> None:
         for it in self._processes.copy():
@@ -99,7 +101,7 @@ class Spawned:
         self._calls[future] = call, self._phase
         if self.attempt:
             self.attempt.add_call(future, call)
-        future.add_done_callback(self._calls.pop)
+        future.add_done_callback(lambda it: self._calls.pop(it, None))
 
     @property
     def is_running(self) -> bool:
@@ -165,7 +167,7 @@ class Spawned:
     def _cancel_queued(self) -> None:
         due = [it for it, (_, phase) in self._calls.copy().items() if phase <= self._expired and not it.done()]
         if count := sum(it.cancel() for it in due):
-            log.warning("cancelled %d call(s) that %s had queued in an executor", count, self.name)
+            log.warning("cancelled %d executor call(s) or coroutine(s) that %s had left", count, self.name)
 
     def _kill_processes(self) -> None:
         due = [it for it, phase in self._processes.copy().items() if phase <= self._expired and it.is_alive]
@@ -212,6 +214,8 @@ class _Call:
 def install() -> None:
     """Starts the tracking, which lasts as long as the process."""
     _track_standard_library()
+    if loop := asyncio._get_running_loop():
+        _worker_loops.add(loop)
     if uvloop := sys.modules.get("uvloop"):
         _track_loop_method(uvloop.Loop, "subprocess_exec")
         _track_loop_method(uvloop.Loop, "subprocess_shell")
@@ -254,6 +258,20 @@ def _track_standard_library() -> None:
     BaseProcess.start = tracked_start  # type: ignore[method-assign, assignment]
     _track_executor(ThreadPoolExecutor)
     _track_executor(ProcessPoolExecutor)
+    _track_gather(vars(asyncio.tasks)["_GatheringFuture"])
+
+
+def _track_gather(future_class: Any) -> None:
+    """When one coroutine of `asyncio.gather` fails, the others keep running although nothing awaits them."""
+
+    def set_exception(future: Any, error: BaseException) -> None:
+        if (spawned := current.get()) and future.get_loop() in _worker_loops:
+            for child in future._children:
+                if isinstance(child, asyncio.Task) and not child.done():
+                    spawned.add_call(child, None)  # type: ignore[arg-type]
+        asyncio.Future.set_exception(future, error)
+
+    future_class.set_exception = set_exception
 
 
 def _track_executor(executor_class: Any) -> None:

@@ -15,6 +15,7 @@ import threading
 import time
 import traceback
 from collections.abc import Mapping
+from concurrent.futures.thread import _threads_queues
 from types import FrameType
 from typing import Any
 
@@ -73,6 +74,7 @@ class Child:
         self._had_no_subprocess = False
         """Whether the SIGTERM of a stop request was known to reach no subprocess."""
         self._work = spawned.Spawned()
+        self._helpers: set[int] = set()
 
     def run(self) -> int:
         """Returns the exit status."""
@@ -91,7 +93,8 @@ class Child:
         signal.signal(signal.SIGTERM, self._on_sigterm)
         self._streams.capture_logging()
         spawned.install()
-        self._send(wire.READY, _has_spawned())
+        self._helpers = watchdog.members(os.getpid()) if _has_spawned() else set()
+        self._send(wire.READY, self._helpers)
         with forks.separated():
             while request := wire.read(self._requests):
                 try:
@@ -143,7 +146,9 @@ class Child:
 
     def _has_work(self) -> bool:
         """Whether a subprocess, an executor call or a thread that the last handler has started is still running."""
-        return self._work.is_running or any(not it.daemon for it in self._streams.new_threads())
+        # An executor's thread stays when it is idle, and `_work` has its calls.
+        threads = self._streams.new_threads() - set(_threads_queues)
+        return self._work.is_running or any(not it.daemon for it in threads)
 
     def _end_work(self) -> None:
         """Gives a failed handler's work a grace period, because some of it may be cleanup. This process then exits."""
@@ -196,8 +201,9 @@ class Child:
     def _terminate_subprocesses(self) -> None:
         """This comes before the handler learns of the stop, or it could hit the handler's cleanup."""
         # The worker takes the ticket if this thread is late, and a subprocess may have ended of its SIGTERM since.
-        self._had_no_subprocess = self._has_ticket() and not (_has_spawned() and watchdog.has_subprocesses(os.getpid()))
-        if os.read(self._ticket, 1) and not self._had_no_subprocess:
+        has_own = _has_spawned() and watchdog.has_subprocesses(os.getpid(), self._helpers)
+        self._had_no_subprocess = self._has_ticket() and not has_own
+        if os.read(self._ticket, 1) and (has_own or self._helpers):
             os.killpg(0, signal.SIGTERM)
 
     def _on_sigterm(self, _number: int, _frame: FrameType | None) -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from dtask.task import Ending
-from dtask.worker import lease, watchdog
+from dtask.worker import lease
 from dtask.worker.attempts import NEVER, Attempt, describe
 from dtask.worker.guard import Guard
 from dtask.worker.pool import wire
@@ -161,7 +161,7 @@ class Pool:
         attempt = process.attempt
         if kind == wire.READY and not process.retired:
             process.ready, process.kill_at, self._failing_since = True, NEVER, NEVER
-            process.helpers = watchdog.members(process.pid) if value else set()
+            process.helpers = value
             self._release(process)
         elif kind == wire.START_FAILED:
             process.start_error, process.kill_at = value, lease.now() + INTERRUPT_BEFORE_KILL
@@ -243,6 +243,8 @@ class Pool:
             if is_spare and not process.has_leftovers():
                 self._idle.remove(process)
                 self._retire(process)
+                # It first waits for the threads that its successful attempts have left.
+                process.kill_at = NEVER
 
     def _start_failed(self, reason: str) -> None:
         now = lease.now()
@@ -250,7 +252,10 @@ class Pool:
         if self._start_wait != NEVER and now < self._failing_since + FAILING_MAX:
             log.error("cannot start a child process, and will try again: %s", reason)
         else:
-            self._give_up(PoolError(f"cannot start a child process: {reason}"))
+            advice = (
+                "\neach child imports the app and runs on_load; to run regular functions in the worker, pass --threads"
+            )
+            self._give_up(PoolError(f"cannot start a child process: {reason}{advice * self._settings.on_demand}"))
 
     def _give_up(self, error: PoolError) -> None:
         self.error = self.error or error

@@ -12,7 +12,7 @@ import struct
 from typing import Any, BinaryIO
 
 READY = 0
-"""The app is imported. The value is whether that has started subprocesses."""
+"""The app is imported. The value is the set of processes that this has started."""
 START_FAILED = 1
 """The app cannot be imported. The value is the reason."""
 SAVE = 2
