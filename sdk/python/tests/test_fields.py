@@ -38,7 +38,14 @@ def stored(scheduler: Scheduler, id: str) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("kind", "left_out"), [("once", []), ("every", []), ("cron", ["except"]), ("cron", ["on_closed", "business_day"])]
+    ("kind", "left_out"),
+    [
+        ("once", ["unique", "unique_for"]),
+        ("once", ["overlap", "postpone_max"]),
+        ("every", []),
+        ("cron", ["except"]),
+        ("cron", ["on_closed", "business_day"]),
+    ],
 )
 def test_each_option_sets_its_field(
     dtask_scheduler: Scheduler, dtask_client: dtask.Client, kind: str, left_out: list[str]
@@ -48,6 +55,7 @@ def test_each_option_sets_its_field(
     dtask_scheduler.set_calendar("holidays", {})
     given, expected = options(rows), examples(rows)
     if kind == "once":
+        id += f"-{left_out[0]}"
         dtask_client.submit(CALL, id=given["after_task"][0])
         dtask_client.submit(CALL, id=id, **given)
     else:
