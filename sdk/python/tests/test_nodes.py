@@ -31,6 +31,8 @@ class Node:
         handler = grpc.method_handlers_generic_handler("dtask.v1.TaskService", {"SubmitTask": submit, **other_methods})
         self._server.add_generic_rpc_handlers((handler,))
         self.address = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
+        # Otherwise a `Scheduler.working` of the same module would get its requests.
+        dtask.interception.test_servers.add(self.address)
         self._server.start()
 
     def _submit(self, request: Any, context: grpc.ServicerContext) -> Any:
