@@ -16,7 +16,7 @@ const DECLARED = {
 const GIVEN: Policies = { require: { disk: 'ssd', region: undefined as never }, prefer: { rack: '7' } };
 const MERGED = { require: { region: 'eu', disk: 'ssd' }, prefer: { zone: 'a', rack: '7' } };
 
-const charge = task('charge', (_: number) => {}, DECLARED);
+const charge = task<number>('charge', () => {}, DECLARED);
 const starter = durable('starter', async (isByName: boolean, flow) => {
   await flow.start('charge', isByName ? 'charge' : charge, 1, { ...GIVEN, tags: { user: 'ada' } } as never);
 });
@@ -108,7 +108,7 @@ test('a durable function is durable by its name too', async () => {
 });
 
 test('a hook gets its declared queue and retries by its name, and cannot lose another option', async (t) => {
-  task('page', (_: Outcome) => {}, { queue: 'alerts', retries: 2 });
+  task<Outcome>('page', () => {}, { queue: 'alerts', retries: 2 });
   const recording = capture();
   t.after(recording.restore);
   await client.submit('idle', 1, { onFailure: 'page' });
@@ -129,7 +129,7 @@ test('a step refuses a declared option that it cannot have, unless null leaves t
 });
 
 test('a name is refused if its declarations differ, but not if a module is loaded twice', async () => {
-  const load = () => task('reloaded', () => {}, { retries: 1, onFailure: task('mail', (_: Outcome) => {}) });
+  const load = () => task('reloaded', () => {}, { retries: 1, onFailure: task<Outcome>('mail', () => {}) });
   load();
   load();
   assert.equal((await client.get((await client.submit('reloaded', 1)).id)).retries, 1);

@@ -312,7 +312,7 @@ test('each run of a schedule has its own journal', async () => {
 test('a durable function is refused where it would have no journal', async () => {
   assert.throws(() => steps().add('first', greet, {}), /durable function greet cannot be a step/);
   assert.throws(() => task('plain', () => {}, { onFinish: anything }), /anything cannot be a hook/);
-  const plain = task('greet', (_: object) => {});
+  const plain = task<object>('greet', () => {});
   await assert.rejects((await client.submit(plain, {})).result(), /the task is not durable/);
   await assert.rejects(run(greet, {}), /startScheduler/);
   const inlined = inline({ tasks: [greet] });

@@ -15,7 +15,7 @@ import { warningsOf } from './warnings.js';
 const echo = task('echo', (value: unknown) => value);
 const strict = task('strict', () => {}, { schema: z.number() });
 /** The same type as a client without the schema declares it. */
-const unchecked = task('strict', (_: string) => {});
+const unchecked = task<string>('strict', () => {});
 const hooks: [id: string, input: unknown][] = [];
 const hook = task('hook', ({ input }: Outcome, { taskId }) => void hooks.push([taskId, input]));
 const report = task('report', (_: void, { progress, attempt }) => {

@@ -84,7 +84,7 @@ test('an asynchronous schema is awaited', async () => {
 });
 
 test('a mismatch in the worker is retried', async () => {
-  const unchecked = task('order', (_: unknown) => {}, order.policies);
+  const unchecked = task<unknown>('order', () => {}, order.policies);
   const accepted = await client.submit(unchecked, { ...bad, due: bad.due.toJSON() });
   await assert.rejects(accepted.result(), PATH);
   assert.equal((await client.wait(accepted.id)).attempts, 2);
