@@ -486,7 +486,11 @@ test('a job that was rolled back does not take an equal task whose id has become
   t.after(own.stop);
   const { client, add, relay } = await open(t, urls.SQLite, { servers: own.servers });
   await (await client.submit(note, 'daily', { id: 'daily' })).result();
+  const probe = () => client.submit('probe', {}, { id: 'probe' });
+  await client.cancel((await probe()).id);
   await own.skip('1d');
+  // The cluster frees ids in the background, oldest first.
+  await until(async () => (await probe()).created);
   const undone = await add(note, 'daily', { id: 'daily' }, 'ROLLBACK');
   await assert.rejects(undone.result(), { reason: 'NOT_FOUND', message: /rolled back/ });
   const job = await add(note, 'daily', { id: 'daily' });
