@@ -5,7 +5,7 @@ import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { Worker as Thread } from 'node:worker_threads';
-import { Fail, Worker, durable, task, type DurableFlow, type Middleware } from 'dtask';
+import { Again, Fail, Worker, durable, task, type DurableFlow, type Middleware } from 'dtask';
 
 /** Only the first try takes `duration` milliseconds. */
 export interface Plan {
@@ -25,14 +25,27 @@ async function work({ file, duration }: Plan): Promise<string> {
 }
 
 /** Fails in the first try, while a subprocess is working. The second try outlasts that work. */
-async function failBesideSubprocess({ file, duration }: Plan): Promise<unknown> {
+async function failBesideSubprocess({ file, duration }: Plan, error = new Error('failed')): Promise<unknown> {
   if (existsSync(file)) return sleep(duration + 500).then(() => work({ file, duration }));
   const failure = async () => {
     while (!existsSync(file) || !readFileSync(file, 'utf8')) await sleep(10);
-    throw new Error('the other half failed');
+    throw error;
   };
   const command = `echo start >> ${file}; sleep ${duration / 1_000}; echo end >> ${file}`;
   return Promise.all([promisify(exec)(command), failure()]);
+}
+
+/** The same with a timer that has got the signal. */
+async function failBesideTimer(
+  { file, duration }: Plan,
+  { signal }: { signal: AbortSignal },
+): Promise<unknown> {
+  if (existsSync(file)) return sleep(duration + 500).then(() => work({ file, duration }));
+  note(file, 'start');
+  return Promise.all([
+    sleep(duration, 0, { signal }).then(() => note(file, 'end')),
+    Promise.reject(new Error()),
+  ]);
 }
 
 const step = (type: string, run: (plan: Plan, flow: DurableFlow) => Promise<unknown>) => durable(type, run);
@@ -62,11 +75,24 @@ const tasks = [
   step('step-subprocess', (plan, flow) =>
     flow.step('pay', () => failBesideSubprocess(plan), { retries: 1, retryDelay: 0 }),
   ),
+  step('step-timer', (plan, flow) =>
+    flow.step('pay', (context) => failBesideTimer(plan, context), { retries: 1, retryDelay: 0 }),
+  ),
+  step('earlier-step', async ({ file }, flow) => {
+    let exited: Promise<unknown> | undefined;
+    await flow.step('tunnel', () => void (exited = once(exec(`sleep 2; echo end >> ${file}`), 'exit')));
+    await flow.step('ping', () => Promise.reject(new Fail())).catch(() => {});
+    return flow.step('use', async () => (await exited, 'done'));
+  }),
   refund,
-  task('subprocess', failBesideSubprocess),
+  task('subprocess', (plan: Plan) => failBesideSubprocess(plan)),
+  task('again', (plan: Plan) => failBesideSubprocess(plan, new Again(1))),
+  task('timer', failBesideTimer),
+  task('insistent', (plan: Plan, { attempt }) =>
+    attempt === 1 && existsSync(plan.file) ? Promise.reject(new Error()) : work(plan),
+  ),
   task('impatient', work),
   task('deaf', work),
-  task('once', work, { delivery: 'at_most_once' }),
   task('bystander', async ({ file, duration }: Plan, { attempt, signal }) => {
     note(file, 'start');
     if (attempt === 1) await sleep(duration, undefined, { signal }).finally(() => note(file, 'cleanup'));
@@ -94,4 +120,14 @@ const impatient: Middleware = {
       : next(),
 };
 
-await new Worker({ tasks, middleware: [impatient] }).run();
+const insistent: Middleware = {
+  execute: ({ type, attempt }, next) =>
+    type === 'insistent' && attempt === 1 ? Promise.race([next(), sleep(200).then(next)]) : next(),
+};
+
+// JavaScript can use the spelling of the command line.
+const payment = task('once', work, { delivery: 'at-most-once' as never });
+await Promise.all([
+  new Worker({ tasks, middleware: [impatient, insistent] }).run(),
+  new Worker({ tasks: [payment], name: `${process.env['DTASK_NAME']}-payments` }).run(),
+]);

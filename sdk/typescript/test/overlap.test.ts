@@ -41,7 +41,7 @@ function supervise(t: TestContext, { lease = '90s', command = [process.execPath,
   async function submit(type: string, duration: number, options: SubmitOptions & { isDurable?: true } = {}) {
     const { isDurable, ...others } = options;
     const file = join(folder, randomUUID());
-    const stub = isDurable ? durable(type, (_: Plan): unknown => 0) : task(type, (_: Plan): unknown => 0);
+    const stub = isDurable ? durable(type, stubRun) : task(type, stubRun);
     const job = await client.submit(
       stub,
       { file, duration },
@@ -52,6 +52,9 @@ function supervise(t: TestContext, { lease = '90s', command = [process.execPath,
   }
   return { exits, submit };
 }
+
+/** Stands for the handler, which only the worker has. */
+const stubRun = (plan: Plan): unknown => plan;
 
 async function outcomesOf(id: string): Promise<string[]> {
   const outcomes: string[] = [];
@@ -107,6 +110,11 @@ describe('earlier work', { concurrency: true }, () => {
     await Promise.all([
       retried('impatient', 'start end start end', { retries: 1 }),
       retried('blocked-thread', 'start end start end', { retries: 1 }),
+      retried('insistent', 'start end start end', { retries: 1 }),
+      retried('timer', 'start start end', { retries: 1 }),
+      retried('step-timer', 'start start end', { isDurable: true }),
+      retried('earlier-step', 'end', { isDurable: true }),
+      retried('again', 'start start end', {}),
       retried('subprocess', 'start start end', { retries: 1 }),
       retried('step-subprocess', 'start start end', { isDurable: true }),
       t.test('a compensation waits for a step that its function has abandoned', async () => {
@@ -134,10 +142,10 @@ describe('earlier work', { concurrency: true }, () => {
 
   test('at-most-once tasks finish before the process exits, and the others are requeued', async (t) => {
     const worker = supervise(t);
-    const declared = await worker.submit('once', 14_000);
-    const submitted = await worker.submit('deaf', 20_000, { delivery: 'at_most_once' });
+    const declared = await worker.submit('once', 20_000);
+    const submitted = await worker.submit('deaf', 14_000, { delivery: 'at_most_once' });
     const bystander = await worker.submit('bystander', ENDLESS);
-    await until(bystander.events);
+    await until(() => bystander.events() && declared.events());
     const stuck = await worker.submit('deaf', ENDLESS, { timeout: '1s', retries: 1 });
     for (const job of [declared, submitted])
       assert.deepEqual([await job.result(), await outcomesOf(job.id)], ['done', ['succeeded']]);

@@ -44,6 +44,8 @@ export class Attempt {
   /** How the handler has ended, while its work is being stopped. */
   #ending: Ending | undefined;
   #abort: AbortController | undefined;
+  /** The controllers of its steps' signals. */
+  #stepAborts: AbortController[] | undefined;
   /** The results of its upstreams that were loaded from the store, by name. */
   upstreams: Map<string, Uint8Array> | undefined;
 
@@ -78,9 +80,22 @@ export class Attempt {
     const stopped = new Stopped(reason);
     // Turning the stack into text releases the functions on it, which can keep a stranded handler reachable.
     void stopped.stack;
-    const abort = () => this.#abort?.abort(stopped);
+    const abort = () => [this.#abort, ...(this.#stepAborts ?? [])].forEach((it) => it?.abort(stopped));
     if (this.scope) this.scope.run(abort);
     else abort();
+  }
+
+  /** After a failure, stops the calls that have got the signal, such as the rest of a `Promise.all`. */
+  abortLeftovers(): void {
+    if (this.#abort) this.abort('unhandled error');
+  }
+
+  /** A controller for one try of a step. Its signal is also aborted with the attempt's. */
+  newStepAbort(): AbortController {
+    const abort = new AbortController();
+    if (this.signal.aborted) abort.abort(this.signal.reason);
+    else (this.#stepAborts ??= []).push(abort);
+    return abort;
   }
 
   /** When time alone asks for something next. */

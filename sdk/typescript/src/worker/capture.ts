@@ -48,26 +48,31 @@ const installed = new Map<() => unknown, (() => void)[]>();
 /** True while a wrapped method prints, because an application's own wrapper may call another method. */
 let isPrinting = false;
 
+export function checkCapture({ catchUnhandled = 'all' }: CaptureOptions): void {
+  if (catchUnhandled === false || catchUnhandled === 'all') return;
+  throw new TypeError(
+    `catchUnhandled cannot be ${inspect(catchUnhandled)}; remove the option, because the default, 'all', ` +
+      "catches a handler's unhandled errors and keeps its subprocesses from running beside its retry",
+  );
+}
+
 /** What one worker captures. */
 export class Capture {
   readonly console: boolean;
   readonly errors: boolean;
   /** The async context in which the worker was started. */
   #root: AsyncResource | undefined;
+  readonly #options: CaptureOptions;
 
   constructor(options: CaptureOptions) {
     const { captureConsole = true, catchUnhandled = 'all' } = options;
-    if (catchUnhandled !== false && catchUnhandled !== 'all') {
-      throw new TypeError(
-        `catchUnhandled cannot be ${inspect(catchUnhandled)}; remove the option, because the default, 'all', ` +
-          "catches a handler's unhandled errors and keeps its subprocesses from running beside its retry",
-      );
-    }
+    this.#options = options;
     this.console = captureConsole;
     this.errors = catchUnhandled === 'all';
   }
 
   open(): void {
+    checkCapture(this.#options);
     this.#root = new AsyncResource('DTaskWorker');
     if (!this.console && !this.errors) return;
     if (this.console) install(hookConsole);

@@ -49,15 +49,19 @@ interface Child {
   readonly kernelId?: number | undefined;
   /** It was started after the stop request, so it may run for the rest of the grace period. */
   readonly isCleanup: boolean;
+  /** The value of `Children.step` at its start. */
+  readonly step: number;
   isKilled?: true;
 }
 
 export class Children {
+  /** Numbers the tries of durable steps, so that a failed try ends only its own children. */
+  step = 0;
   readonly #id = `${MARKER}=${++lastId}.`;
   /** The running children that are not shared. */
   readonly #running = new Set<Child>();
   /** The markers of its threads, whose subprocesses can outlast them. */
-  readonly #threadMarkers = new Map<string, Pick<Child, 'isCleanup'>>();
+  readonly #threadMarkers = new Map<string, Pick<Child, 'isCleanup' | 'step'>>();
   readonly #spared = new Set<number>();
   /** The processes that have been sent a signal. Their parent, by which they were found, may be gone. */
   readonly #signalled = new Set<number>();
@@ -69,7 +73,11 @@ export class Children {
 
   /** The entry for the environment of the next subprocess. */
   get marker(): string {
-    return this.#id + (this.#parent.isStopping() ? 'cleanup' : 'work');
+    return `${this.#id}${this.#parent.isStopping() ? 'cleanup' : 'work'}.${this.step}.`;
+  }
+
+  beginStep(): void {
+    this.step++;
   }
 
   /** Whether a terminated thread still runs. One that is blocked in native code ends when that call returns. */
@@ -84,13 +92,13 @@ export class Children {
   }
 
   addThread(handle: Thread, marker: string): void {
-    this.#threadMarkers.set(marker, { isCleanup: this.#parent.isStopping() });
+    this.#threadMarkers.set(marker, { isCleanup: this.#parent.isStopping(), step: this.step });
     const thread = { handle, name: `thread ${handle.threadId}`, kernelId: newestThread() };
     this.#add(thread, () => this.#threadMarkers.delete(marker));
   }
 
-  #add(started: Omit<Child, 'isCleanup'>, onShared: () => void): void {
-    const child = { ...started, isCleanup: this.#parent.isStopping() };
+  #add(started: Omit<Child, 'isCleanup' | 'step'>, onShared: () => void): void {
+    const child = { ...started, isCleanup: this.#parent.isStopping(), step: this.step };
     const { handle } = child;
     const unref = handle.unref.bind(handle);
     this.#running.add(child);
@@ -103,19 +111,24 @@ export class Children {
 
   /**
    * Terminates the threads, and sends the subprocesses SIGTERM and then SIGKILL once `isOverdue` is true.
-   * Cleanup is left alone until then.
+   * Cleanup is left alone until then. With `step`, it ends only the children of that step.
    * If it kills something that the handler may be waiting for, it calls `onKill` before that can resume.
    */
-  async stop(isOverdue: () => boolean, onKill?: () => void): Promise<void> {
+  async stop(
+    isOverdue: () => boolean,
+    { onKill, step }: { onKill?: () => void; step?: number | undefined },
+  ): Promise<void> {
     // Reading /proc blocks the event loop, so it is left until the direct children have exited.
-    const isDone = () => this.#running.size === 0 && findProcesses(this.#select([], true)).length === 0;
+    const isDone = () =>
+      ![...this.#running].some(matching(true, step)) &&
+      findProcesses(this.#select([], true, step)).length === 0;
     if (isDone()) return;
-    this.#kill('SIGTERM');
+    this.#kill('SIGTERM', step);
     while (!isOverdue()) {
       await sleep(POLL_INTERVAL);
       if (isDone()) return;
     }
-    this.#kill('SIGKILL');
+    this.#kill('SIGKILL', step);
     onKill?.();
   }
 
@@ -124,11 +137,13 @@ export class Children {
     this.#signalled.clear();
   }
 
-  #select(children: Child[], withCleanup: boolean): Selection {
-    const threads = [...this.#threadMarkers].filter(([, it]) => withCleanup || !it.isCleanup);
+  #select(children: Child[], withCleanup: boolean, step: number | undefined): Selection {
+    const threads = [...this.#threadMarkers].filter(([, it]) => matching(withCleanup, step)(it));
+    const kinds = withCleanup ? ['work', 'cleanup'] : ['work'];
+    const own = kinds.map((kind) => `${this.#id}${kind}.${step === undefined ? '' : `${step}.`}`);
     return {
       session: sessionOf(process.pid),
-      markers: [this.#id + (withCleanup ? '' : 'work'), ...threads.map(([marker]) => marker)],
+      markers: [...own, ...threads.map(([marker]) => marker)],
       roots: [
         ...pidsOf(children),
         ...children.flatMap((it) => childrenOfThread(it.kernelId)),
@@ -139,9 +154,9 @@ export class Children {
   }
 
   /** Signals the children, their descendants and the attempt's orphans, and logs each of them once. */
-  #kill(how: 'SIGTERM' | 'SIGKILL'): void {
-    const children = [...this.#running].filter((it) => how === 'SIGKILL' || !it.isCleanup);
-    const selection = this.#select(children, how === 'SIGKILL');
+  #kill(how: 'SIGTERM' | 'SIGKILL', step: number | undefined): void {
+    const children = [...this.#running].filter(matching(how === 'SIGKILL', step));
+    const selection = this.#select(children, how === 'SIGKILL', step);
     const direct = pidsOf(children);
     const others = findProcesses(selection).filter(
       (pid) => !direct.includes(pid) && !this.#signalled.has(pid),
@@ -166,6 +181,11 @@ export class Children {
       `killing ${names.join(', ')}; if other tasks use a subprocess or thread, start it inside shared(() => ...)`,
     );
   }
+}
+
+function matching(withCleanup: boolean, step: number | undefined) {
+  return (child: Pick<Child, 'isCleanup' | 'step'>) =>
+    (withCleanup || !child.isCleanup) && (step === undefined || child.step === step);
 }
 
 function pidsOf(children: Child[]): number[] {

@@ -32,6 +32,8 @@ export class Scope implements Owner {
   #isStoppingWork = false;
   #isEnded = false;
   #hasReturned = false;
+  /** How often the handler has been called. */
+  #calls = 0;
   /** The handler's promise, until it settles or the attempt fails or is stopped. */
   #pending: Promise<unknown> | undefined;
   #reject: ((error: unknown) => void) | undefined;
@@ -89,14 +91,14 @@ export class Scope implements Owner {
 
   /**
    * Ends the subprocesses and threads, with SIGKILL once `isOverdue` is true. It then waits until the scope is no
-   * longer busy, or until `givesUp` is true.
+   * longer busy, or until `givesUp` is true. With `step`, it ends only the children of that step.
    */
-  async stopWork(isOverdue: () => boolean, givesUp = () => false): Promise<void> {
+  async stopWork(isOverdue: () => boolean, givesUp = () => false, step?: number): Promise<void> {
     this.#isStoppingWork = true;
     this.#held?.forEach((it) => this.#watch(it));
     for (let hasGivenUp = false; ; hasGivenUp = this.isBusy) {
       // This is repeated after each wait, because the work may have started others in the meantime.
-      await this.#children?.stop(isOverdue);
+      await this.#children?.stop(isOverdue, { step });
       if (!this.isBusy || hasGivenUp) break;
       while (this.isBusy && !givesUp())
         await new Promise<void>((resolve) => setTimeout((this.#onRelease = resolve), POLL_INTERVAL));
@@ -106,12 +108,12 @@ export class Scope implements Owner {
   }
 
   /** Stops the work of a durable step that has failed or timed out. It may still be busy after the grace period. */
-  stopStep(abort?: () => void): Promise<void> {
+  stopStep({ abort, step }: { abort?: () => void; step?: number }): Promise<void> {
     const end = now() + STOP_GRACE;
     const isPast = (time: number) => () => this.attempt.signal.aborted || now() >= time;
     this.#isStoppingWork = true;
     abort?.();
-    return this.stopWork(isPast(end - KILL_GRACE), isPast(end));
+    return this.stopWork(isPast(end - KILL_GRACE), isPast(end), step);
   }
 
   /** Calls `work` as code of this attempt. */
@@ -126,16 +128,19 @@ export class Scope implements Owner {
     return new Promise((resolve, reject) => {
       this.#reject = reject;
       this.#hasReturned = false;
+      // Middleware may call the handler again while an earlier call is running.
+      this.#dropHandler();
+      const call = ++this.#calls;
       const pending = (this.#pending = handler());
       // The handler may have called `process.exit` before its first `await`.
       if (this.failure || this.attempt.halt) this.abandonIfUnreachable();
       pending.then(
         (value) => {
-          [this.#hasReturned, this.#pending] = [true, undefined];
+          if (call === this.#calls) [this.#hasReturned, this.#pending] = [true, undefined];
           afterRejections(() => (this.failure ? reject(this.failure) : resolve(value)));
         },
         (error) => {
-          this.#pending = undefined;
+          if (call === this.#calls) this.#pending = undefined;
           reject(this.#reason(error, rules));
         },
       );

@@ -15,7 +15,7 @@ import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } f
 import type { Draft } from '../wire/message.js';
 import { AttemptContext, type Attempt } from './attempt.js';
 import { Attempts, type Arrival } from './attempts.js';
-import { Capture, exitProcess } from './capture.js';
+import { Capture, checkCapture, exitProcess } from './capture.js';
 import { now } from './clock.js';
 import { invoke, type Ending } from './invoke.js';
 import { Link, type Speaker } from './link.js';
@@ -114,6 +114,7 @@ export class Worker {
     this.#calls = new Calls(cluster, new Blobs(options.store, 'worker'));
     this.#outbox = options.outbox;
     this.#middleware = checkMiddleware(options.middleware);
+    checkCapture(options);
     this.#capture = new Capture(options);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
     if (this.#tasks.size < options.tasks.length)
@@ -267,7 +268,7 @@ export class Worker {
   }
 
   #isAtMostOnce({ kind, atMostOnce }: AttemptAssignment): boolean {
-    return atMostOnce || this.#tasks.get(kind)?.policies?.delivery === 'at_most_once';
+    return atMostOnce || this.#tasks.get(kind)?.policies?.delivery?.replaceAll('-', '_') === 'at_most_once';
   }
 
   async #start(attempt: Attempt): Promise<void> {
@@ -288,7 +289,13 @@ export class Worker {
     const invoked = await invoke(task, context, scope, this.#middleware, () => this.#calls, blobs, replay);
     const ending = replay?.ending ?? invoked;
     attempt.returned(now());
-    if (scope.hasChildren || scope.isBusy) await this.#stopWork(scope, ending);
+    // The next attempt repeats the handler's work, unless a durable function has only paused between its calls.
+    const isPaused = replay?.ending !== undefined && !scope.isBusy;
+    const continues = ending.againAfter !== undefined || ending.awaits;
+    if (attempt.halt || scope.failure || ending.error !== undefined || (continues && !isPaused)) {
+      attempt.abortLeftovers();
+      if (scope.hasChildren || scope.isBusy) await this.#stopWork(scope, ending);
+    }
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
@@ -303,12 +310,9 @@ export class Worker {
     }
   }
 
-  /** Ends the work that a handler has left behind, unless the attempt has succeeded or only asks to continue later. */
+  /** Ends the work that a handler has left behind. */
   async #stopWork(scope: Scope, ending: Ending): Promise<void> {
     const { attempt } = scope;
-    const hasFailed = attempt.halt || scope.failure || ending.error !== undefined;
-    const continues = ending.againAfter !== undefined || ending.awaits;
-    if (!hasFailed && !(continues && scope.isBusy)) return;
     const end = now() + STOP_GRACE;
     attempt.awaitWork(ending, end);
     if (scope.isBusy) attempt.abort('unhandled error');
@@ -466,27 +470,35 @@ export class Worker {
         'exiting because there is no other way to stop them; pass the signal of the context or step to every ' +
         'call that they await',
     );
-    await this.#releaseOthers(new Set(dead));
-    await this.#watchdog.bequeath(this.#attempts.exitReports());
+    // The exit also ends the other workers of this process.
+    const all = [...new Set([this, ...workers])];
+    await Promise.all(all.map((it) => it.#releaseOthers(new Set(dead), all)));
+    await Promise.all(all.map((it) => it.#watchdog.bequeath(it.#attempts.exitReports())));
     exitProcess(STUCK);
+  }
+
+  /** Whether a handler runs without a lease, so that its retry may start at any time. */
+  #hasOutlivedLease(): boolean {
+    const { kill } = this.#attempts.fence;
+    return this.#attempts.expire(now()).some((it) => it.halt === 'lost' || now() >= it.leaseFrom + kill);
   }
 
   /**
    * Before the process exits, lets at-most-once attempts finish, because they cannot be requeued, and then stops the
    * others. It reports them itself, because the watchdog of a container's main process dies with it.
    */
-  async #releaseOthers(dead: Set<Attempt>): Promise<void> {
+  async #releaseOthers(dead: Set<Attempt>, all: Worker[]): Promise<void> {
     const attempts = this.#attempts;
     const waitWhile = async (isWaiting: (live: Attempt[]) => boolean) => {
       for (; ; await sleep(EXIT_POLL)) {
         const overdue = attempts.expire(now());
         for (const attempt of overdue) if (!dead.has(attempt)) void killChildren(attempt);
         dead = new Set(overdue);
-        // Without a lease, a retry may start at any time.
-        if (overdue.some((it) => it.halt === 'lost' || now() >= it.leaseFrom + attempts.fence.kill)) return;
+        if (all.some((it) => it.#hasOutlivedLease())) return;
         if (!isWaiting([...attempts.running.values()].filter((it) => !dead.has(it)))) return;
       }
     };
+    this.#isPerishing = true;
     this.#beginDrain(Infinity);
     await waitWhile((live) => live.some((it) => this.#isAtMostOnce(it.assignment)));
     const end = now() + STOP_GRACE;
@@ -500,8 +512,5 @@ export class Worker {
 /** Kills the subprocesses and threads of an overdue attempt, if it has started any. */
 function killChildren(attempt: Attempt): Promise<void> | undefined {
   if (!attempt.scope?.hasChildren) return undefined;
-  return attempt.scope.children.stop(
-    () => true,
-    () => attempt.allowCleanup(now()),
-  );
+  return attempt.scope.children.stop(() => true, { onKill: () => attempt.allowCleanup(now()) });
 }

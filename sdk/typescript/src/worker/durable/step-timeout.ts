@@ -20,20 +20,21 @@ export async function withTimeout(
   { scope }: Engine,
   { full }: Named,
   timeout: number,
-  body: (signal: AbortSignal) => Promise<unknown>,
+  stop: AbortController,
+  body: () => Promise<unknown>,
 ): Promise<unknown> {
   const { signal } = scope.attempt;
-  const [stop, wake] = [new AbortController(), new AbortController()];
-  const forward = () => (stop.abort(signal.reason), wake.abort());
+  const wake = new AbortController();
+  const forward = () => wake.abort();
   signal.addEventListener('abort', forward);
   try {
     const due = now() + timeout;
-    const result = body(stop.signal).finally(() => wake.abort());
+    const result = body().finally(() => wake.abort());
     result.catch(() => {});
     while (!wake.signal.aborted && now() < due)
       await sleep(Math.min(due - now(), TIMER_MAX), undefined, { signal: wake.signal }).catch(() => {});
     if (now() < due || signal.aborted) return await result;
-    await scope.stopStep(() => stop.abort(new Stopped('timed out')));
+    await scope.stopStep({ abort: () => stop.abort(new Stopped('timed out')) });
     throw new StepTimeout(`the step \`${full}\` timed out after ${timeout} ms`);
   } finally {
     signal.removeEventListener('abort', forward);

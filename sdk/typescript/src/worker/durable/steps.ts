@@ -1,6 +1,7 @@
 // Replays a step, and the timers between its tries.
 import type { StepContext } from '../../durable/index.js';
 import { stepErrorText } from '../../error-class.js';
+import { Stopped } from '../../task.js';
 import { encode } from '../../values.js';
 import { describeThrown } from '../thrown.js';
 import { ERROR_MAX } from '../timings.js';
@@ -109,13 +110,27 @@ async function runBody(
   timeout: number | undefined,
   fingerprint: number,
 ): Promise<unknown> {
-  const { assignment, signal } = engine.scope.attempt;
+  const { scope } = engine;
+  const { assignment } = scope.attempt;
   const { taskId, run, journal, scheduledForUs } = assignment;
   const keyRun = engine.reader.keptKeyRun(call.full, fingerprint) ?? (journal?.keyRun || run);
   const idempotencyKey = `${taskId}:${keyRun}:${call.full}@${scheduledForUs}`;
-  const start = async (signal: AbortSignal) => body({ idempotencyKey, signal });
-  const held = (signal: AbortSignal) => engine.scope.hold(start(signal));
-  return timeout === undefined ? held(signal) : withTimeout(engine, call, timeout, held);
+  let abort = timeout === undefined ? undefined : scope.attempt.newStepAbort();
+  const context = {
+    idempotencyKey,
+    get signal() {
+      return (abort ??= scope.attempt.newStepAbort()).signal;
+    },
+  };
+  const start = () => scope.hold((async () => body(context))());
+  if (scope.hasChildren) scope.children.beginStep();
+  try {
+    return await (timeout === undefined ? start() : withTimeout(engine, call, timeout, abort!, start));
+  } catch (error) {
+    // This stops the calls that have got the signal, such as the rest of a `Promise.all`.
+    abort?.abort(new Stopped('unhandled error'));
+    throw error;
+  }
 }
 
 /** Returns the entry of a failure that is permanent, or nothing if the next try is due. Otherwise it halts. */
@@ -134,7 +149,7 @@ async function afterFailure(
     throw halts.halt(error, isTimeout ? { output: NOTHING, error: message, errorClass, isFinal } : undefined);
   scope.print(isFinal ? `${details}\n` : `try ${failures} of the step \`${name}\` failed: ${details}\n`);
   // The next try or a compensation must not run beside a subprocess of this try.
-  if (!isTimeout && scope.hasChildren) await scope.stopStep();
+  if (!isTimeout && scope.hasChildren) await scope.stopStep({ step: scope.children.step });
   if (isFinal || failures > retries!) {
     const value = Buffer.from(stepErrorText(message.slice(0, ERROR_MAX), errorClass));
     return { name, kind: 'step', state: 'failed', value, errorClass };
