@@ -135,14 +135,15 @@ async fn inline_handler_submits_tasks_and_holds_its_key_only_while_it_runs() -> 
         Worker::new().handle(HALVE, halve).handle(OUTER, move |(), _| {
             let client = client.clone();
             async move {
-                let again = client.submit(OUTER.with(()).unique("a")).await?;
-                Ok((again.created(), client.submit(HALVE.with(8)).await?.result().await?))
+                let again = client.submit(OUTER.with(()).unique("a")).await;
+                let is_held = again.is_err_and(|error| error.reason() == "ID_CONFLICT");
+                Ok((is_held, client.submit(HALVE.with(8)).await?.result().await?))
             }
         })
     })?;
     for _ in 0..2 {
         let task = inline.client().submit(OUTER.with(()).unique("a")).await?;
-        assert_eq!((task.created(), task.result().await?), (true, (false, 4)));
+        assert_eq!((task.created(), task.result().await?), (true, (true, 4)));
     }
     assert_eq!(inline.tasks().len(), 4);
     let batch = inline.client().submit_many([2, 4].map(|it| HALVE.with(it).unique("b"))).await?;
