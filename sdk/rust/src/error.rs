@@ -23,6 +23,8 @@ pub struct Error {
     retry_after: Option<Duration>,
     batch: Option<Arc<[Result<Accepted, Error>]>>,
     error_class: Option<Box<str>>,
+    /// A handler has submitted its own task.
+    pub(crate) is_own_task: bool,
 }
 
 /// The category of an [`Error`].
@@ -79,6 +81,7 @@ impl Error {
             retry_after: None,
             batch: None,
             error_class: None,
+            is_own_task: false,
         }
     }
 
@@ -299,7 +302,9 @@ impl<E: Into<Box<dyn std::error::Error>>> From<E> for Failure {
         let error = error.into();
         let causes = std::iter::successors(Some(&*error), |&error| error.source());
         let message = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-        Self::of_type(error_type, TaskError::retry(message))
+        // A retry would repeat the handler's effects, only to be refused again.
+        let is_final = error.downcast_ref::<Error>().is_some_and(|it| it.is_own_task);
+        Self::of_type(error_type, TaskError { retryable: !is_final, ..TaskError::retry(message) })
     }
 }
 

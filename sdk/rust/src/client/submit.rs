@@ -298,7 +298,9 @@ fn unless_own_task(task: Accepted) -> Result<Accepted, Error> {
          another key, or return `Failure::again_after`",
         task.id
     );
-    Err(Error::new("ID_CONFLICT", message))
+    let mut error = Error::new("ID_CONFLICT", message);
+    error.is_own_task = true;
+    Err(error)
 }
 
 /// Fails with the first error of a batch, which then carries all of its results.

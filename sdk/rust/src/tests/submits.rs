@@ -29,16 +29,21 @@ async fn contradictory_options_are_refused() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn handler_that_submits_its_own_key_gets_an_error() -> Result<(), Error> {
-    const CHAIN: Task<(), String> = Task::new("chain");
+async fn handler_that_submits_its_own_key_fails_without_a_retry() -> Result<(), Error> {
+    const CHAIN: Task<()> = Task::new("chain");
     static CLIENT: OnceLock<Client> = OnceLock::new();
-    let worker = Worker::new().handle(CHAIN, async |(), _| {
-        let successor = CLIENT.wait().submit(CHAIN.with(()).unique("key")).await;
-        Ok(successor.map_or_else(|error| error.reason().to_owned(), |_| "accepted".to_owned()))
+    let worker = Worker::new().handle(CHAIN, async |(), context: Context| {
+        if context.attempt() == 1 {
+            CLIENT.wait().submit(CHAIN.with(()).unique("key")).await?;
+        }
+        Ok(())
     });
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
     let client = CLIENT.get_or_init(|| kit.client().clone());
-    assert_eq!(client.submit(CHAIN.with(()).unique("key")).await?.result().await?, "ID_CONFLICT");
+    let task = client.submit(CHAIN.with(()).unique("key")).await?;
+    kit.advance(super::HOUR).await?;
+    let error = task.result().await.expect_err("a second attempt would succeed");
+    assert!(error.to_string().contains("its own id or unique key"), "{error}");
     Ok(())
 }
 
