@@ -90,15 +90,11 @@ fn every_field_survives_submit_update_export_audit_and_history() -> Result<()> {
     run(&cluster, "submit other --id import-42")?;
     std::fs::write(cluster.folder().join("holidays.yaml"), "calendar: holidays")?;
     run(&cluster, "apply -f holidays.yaml")?;
-    // `durable` and `except` exclude the other fields that are left out here.
+    // `durable`, `except` and a debounce exclude the other fields that are left out here.
+    let one_off = "--at 2080-01-01T00:00:00Z --after-task import-42";
     for (id, every, cron, least, left_out) in [
-        (
-            "once",
-            false,
-            false,
-            "--at 2080-01-01T00:00:00Z --after-task import-42",
-            &["durable"][..],
-        ),
+        ("once", false, false, one_off, &["durable", "unique", "unique_for"][..]),
+        ("unique", false, false, one_off, &["durable", "overlap", "postpone_max"]),
         ("interval", true, false, "--every 9h", &["durable"]),
         ("cron", false, true, "--cron @monthly", &["durable", "on_closed", "business_day"]),
         ("calendar", false, true, "--cron @monthly", &["durable", "except"]),
