@@ -152,7 +152,7 @@ def test_command_exits_with_status_1(scheduler: Scheduler, tmp_path: Path) -> No
 def test_replay_continues_after_a_reset_child(recorded: str, problem: str) -> None:
     @dtask.App().durable
     async def retried(flow: dtask.Flow) -> None:
-        child = await flow.start("ship", dtask.call("ship"))
+        child = await flow.start("ship", dtask.call("undeclared"))
         await flow.step("charge", int)
         await flow.join(child)
 

@@ -147,7 +147,7 @@ def test_list_with_recurring_false_leaves_schedules_out(client: dtask.Client) ->
 
 def test_result_of_an_active_schedule_is_that_of_its_latest_run(client: dtask.Client, scheduler: Scheduler) -> None:
     client.schedule("fine", report.call(pages=7), every="1m")
-    client.schedule("broken", dtask.call(report.call().type, pages="many"), every="1m", retries=0)
+    client.schedule("broken", dtask.Call(report.type, b'{"pages":"many"}'), every="1m", retries=0)
     scheduler.skip("1m")
     assert client.result("fine", "30s") == 7
     with pytest.raises(dtask.TaskFailed, match="FAILED|pages"):

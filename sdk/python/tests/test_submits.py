@@ -154,12 +154,12 @@ def test_step_by_name_gets_the_options_of_a_type_that_is_declared_later():
 def test_call_by_name_takes_the_declaration_of_its_own_cluster_or_is_refused():
     apps = [dtask.App(server=f"127.0.0.1:{port}") for port in (1, 2, 2)]
     for queue, each in zip("abc", apps, strict=True):
-        each.task("twice", queue=queue)(lambda: None)
+        each.task("in_three_apps", queue=queue)(lambda: None)
     with capture(app) as tasks:
         for sender in (dtask.Client("127.0.0.1:1"), apps[2].client, dtask.Client("127.0.0.1:3")):
-            sender.submit(dtask.call("twice"))
-        with pytest.raises(TypeError, match="several apps declare the type 'twice'"):
-            dtask.Client("127.0.0.1:2").submit(dtask.call("twice"))
+            sender.submit(dtask.call("in_three_apps"))
+        with pytest.raises(TypeError, match="several apps declare the type 'in_three_apps'"):
+            dtask.Client("127.0.0.1:2").submit(dtask.call("in_three_apps"))
     assert [it.queue for it in tasks] == ["a", "c", "default"]
 
 
