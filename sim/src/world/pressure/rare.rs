@@ -169,8 +169,8 @@ fn s135_apps_share_no_type_on_a_queue(rng: &mut Rng) -> Verdict {
         it.queues.is_empty() || it.queues.iter().any(|own| queue_matches(own, queue))
     };
     let collide = |one: &Hello, other: &Hello| {
-        !(one.app.is_empty() || other.app.is_empty() || one.app == other.app)
-            && !(one.draining || other.draining)
+        [one, other].iter().all(|it| !it.app.is_empty() && !it.draining)
+            && one.app != other.app
             && one.kinds.iter().any(|kind| other.kinds.contains(kind))
             && QUEUES.iter().any(|queue| serves(one, queue) && serves(other, queue))
     };
