@@ -386,6 +386,9 @@ export class Worker {
     this.#isFlushing = false;
     if (this.#link.isJoined) {
       const { uplink } = this.#link;
+      const newDrain = !this.#drain?.isHeard && this.#drain?.marker === undefined && this.#drain;
+      // Before the reports, or the leader could assign an interrupted attempt to this worker again.
+      if (newDrain) this.#link.send({ draining: {} });
       for (let writes; !uplink.isFull && (writes = this.#writes.take()).length > 0;) {
         this.#link.send({ writes: { writes } });
       }
@@ -393,9 +396,8 @@ export class Worker {
         this.#link.send({ reports: { reports } });
       }
       if (uplink.needsHeartbeat) this.#link.sendHeartbeat(++this.#seq, this.#attempts.tokens());
-      if (this.#drain && !this.#drain.isHeard && this.#drain.marker === undefined) {
-        this.#link.send({ draining: {} });
-        this.#drain.marker = ++this.#seq;
+      if (newDrain) {
+        newDrain.marker = ++this.#seq;
         this.#link.sendHeartbeat(this.#seq, this.#attempts.tokens());
       }
     }
