@@ -223,9 +223,9 @@ def test_output_of_a_command_is_available_as_text(client):
             assert client.result_text(job.id, 60) == text
         job = client.submit(dtask.call("exec", argv=["seq", "20000"]), queue="commands")
         for read in (client.result, client.result_text):
-            dtask.notices._given.clear()
-            with pytest.warns(UserWarning, match="only the last 64 KiB"):
-                assert read(job.id, 60).endswith("\n20000")
+            with pytest.raises(dtask.ResultInexact, match="only the last 64 KiB") as error:
+                read(job.id, 60)
+            assert error.value.output.endswith(b'\\n20000"')
     finally:
         worker.terminate()
         worker.wait()
@@ -275,9 +275,9 @@ def test_inline_numbers_hooks_as_a_new_cluster_does():
 
 
 @pytest.mark.parametrize("read", [dtask.values.from_result, dtask.values.text_of])
-def test_output_that_is_not_utf_8_raises_and_one_that_may_be_cut_warns(read):
+def test_output_that_is_not_utf_8_or_may_be_cut_raises(read):
     with pytest.raises(dtask.ResultInexact, match="task a succeeded, .* not UTF-8") as error:
         read(b"caf\xe9", "a")
     assert error.value.output == b"caf\xe9"
-    with pytest.warns(dtask.UsageWarning, match="last 64 KiB"):
-        assert read(b'"' + b"x" * 65_535 + b'"', "a") == "x" * 65_535
+    with pytest.raises(dtask.ResultInexact, match="last 64 KiB"):
+        read(b'"' + b"x" * 65_535 + b'"', "a")

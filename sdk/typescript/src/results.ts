@@ -8,7 +8,6 @@ import { checkLoaded } from './blobs/references.js';
 import { changesOf } from './changes.js';
 import { DTaskError } from './errors.js';
 import { decode, hasExactValues, mayChange, refuseChanges, serialize, type Place } from './values.js';
-import { warnOnce } from './warn.js';
 
 const INEXACT = 'dtask-inexact:';
 /** The most characters in the line of an inexact result, whose paths can contain keys of any length. */
@@ -90,7 +89,7 @@ function textOf(bytes: Uint8Array): string {
   }
 }
 
-/** Throws if a result is marked as inexact or is not text. Warns if it may be a command's output that was cut. */
+/** Throws if a result is marked as inexact, is not text or may be a command's output that was cut. */
 function checkIntact(bytes: Uint8Array, source: Source): void {
   const { type = '' } = source;
   if (isMarked(bytes))
@@ -99,11 +98,7 @@ function checkIntact(bytes: Uint8Array, source: Source): void {
   if (bytes.length < CUT_SIZES[0]! || (type && type !== 'exec')) return;
   if (![bytes.length, Buffer.byteLength(textOf(bytes))].some((size) => CUT_SIZES.includes(size))) return;
   const advice = 'write large output to a file, or use `dtask work --handler`';
-  warnOnce(
-    'DTASK_OUTPUT_CUT',
-    type,
-    `the result is probably only the last 64 KiB of a command's output; ${advice}`,
-  );
+  throw inexact(source, "result is probably only the last 64 KiB of a command's output", advice);
 }
 
 function inexact({ id }: Source, problem: string, advice: string): DTaskError {

@@ -7,7 +7,6 @@ import { inspect } from 'node:util';
 import { BatchRefused, Client, DTaskError, Submitted, steps, task } from 'dtask';
 import { startScheduler } from 'dtask/testing';
 import { kill, refusedBatch, start } from './kit.js';
-import { warningsOf } from './warnings.js';
 
 const handlers = new EventEmitter();
 const echo = task('echo', (value: unknown) => value);
@@ -172,7 +171,7 @@ test('resultText returns the output of a command as it was printed', async (t) =
     assert.equal(await client.resultText((await client.submit('exec', { argv: ['printf', text] })).id), text);
   }
   const long = await client.submit('exec', { argv: ['seq', '20000'] });
-  assert.match(String(await warningsOf(() => long.result())), /only the last 64 KiB/);
+  await assert.rejects(long.result(), /only the last 64 KiB/);
 });
 
 test('every read of a result reports the class of the error from its own field', async () => {

@@ -12,7 +12,6 @@ from contextlib import suppress
 from typing import Any
 
 from dtask.errors import ResultInexact
-from dtask.notices import warn_once
 from dtask.values.forms import from_json, shown, to_json
 
 _INEXACT = b"dtask-inexact:"
@@ -51,7 +50,7 @@ def from_result(data: bytes, task_id: str, task_type: str = "") -> Any:
     """JSON as its value, anything else as text. Raises ResultInexact if the value would not be what the task gave."""
     value = from_stored(exact(data, task_id))
     value = _decoded(data, task_id) if type(value) is bytes else value
-    _warn_if_cut(data, value, task_type)
+    _refuse_if_cut(data, value, task_id, task_type)
     if type(value) in (int, float) and repr(value).encode() != data.strip():
         is_float = task_type != "exec" and _FLOAT.fullmatch(data)
         if not (is_float and decimal.Decimal(data.decode()) == decimal.Decimal(repr(value))):
@@ -65,7 +64,7 @@ def text_of(data: bytes, task_id: str) -> str:
     text = _decoded(exact(data, task_id), task_id)
     with suppress(ValueError):
         text = str(from_json(data)) if text.lstrip().startswith('"') else text
-    _warn_if_cut(data, text, "")
+    _refuse_if_cut(data, text, task_id, "")
     return text
 
 
@@ -82,10 +81,10 @@ def _error(task_id: str, problem: str, output: bytes) -> ResultInexact:
     return error
 
 
-def _warn_if_cut(data: bytes, value: object, task_type: str) -> None:
-    """Warns if a result can be a command's, and has the size to which a worker cuts that."""
+def _refuse_if_cut(data: bytes, value: object, task_id: str, task_type: str) -> None:
+    """Raises if a result can be a command's, and has the size to which a worker cuts that."""
     if len(data) < min(_CUT_SIZES) or task_type not in ("exec", ""):
         return
     if len(data) in _CUT_SIZES or (isinstance(value, str) and len(value.encode(errors="replace")) in _CUT_SIZES):
-        problem = "the result is probably only the last 64 KiB of a command's output"
-        warn_once("cut", task_type, f"{problem}; write large output to a file, or use `dtask work --handler`")
+        problem = "it is probably only the last 64 KiB of a command's output"
+        raise _error(task_id, f"{problem}; write large output to a file, or use `dtask work --handler`", data)
