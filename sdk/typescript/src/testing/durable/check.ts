@@ -157,6 +157,7 @@ function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAss
     journal: {
       entries: entries.map((entry) => ({ ...entry, task: 0, errorClass: entry.errorClass ?? '' })),
       keyRun: 0,
+      acceptsHeldEntries: true,
     },
     storesErrorClass: true,
     movedFromUs: run.movedFrom ?? 0,
