@@ -336,6 +336,8 @@ pub struct Assignment {
     pub at_most_once: bool,
     /// The run number in the idempotency keys of steps, if it is not `run`. Only with a journal.
     pub key_run: Option<RunNumber>,
+    /// A write can have entries before the start of a step. Only with a journal, from level 5.
+    pub accepts_held_entries: bool,
 }
 
 impl Assignment {

@@ -318,6 +318,7 @@ fn assignment(task: &str, run: u32, token: Token) -> Assignment {
         journal: None,
         stores_error_class: true,
         follows_unknown_outcome: false,
+        accepts_held_entries: false,
         at_most_once: false,
         key_run: None,
     }

@@ -353,6 +353,7 @@ fn frames() -> Vec<Seed> {
         journal: Some(write().changes.entries),
         stores_error_class: true,
         follows_unknown_outcome: false,
+        accepts_held_entries: false,
         at_most_once: false,
         key_run: None,
     };

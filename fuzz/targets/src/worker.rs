@@ -355,6 +355,7 @@ impl WorkerFuzzer {
                 journal: u.ratio(1, 4)?.then(Vec::new),
                 stores_error_class: true,
                 follows_unknown_outcome: false,
+                accepts_held_entries: false,
                 at_most_once: false,
                 key_run: None,
             });

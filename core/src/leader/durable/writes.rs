@@ -36,8 +36,8 @@ impl Writes {
             let JournalWrite { sequence, changes, .. } = &write;
             let pending = changes.entries.iter().filter(|it| it.is_wait());
             let waits = pending.map(|entry| entry.name.clone()).collect();
-            let child = changes.entries.first().filter(|it| it.kind == EntryKind::Child);
-            let child = child.map(|entry| entry.name.clone());
+            let first = changes.entries.iter().find(|it| it.kind != EntryKind::Change);
+            let child = first.filter(|it| it.kind == EntryKind::Child).map(|it| it.name.clone());
             let is_start = StartedStep::of_write(changes).is_some();
             let proposed =
                 ProposedWrite { session, token, sequence: *sequence, waits, child, is_start };

@@ -4,17 +4,21 @@
 use sha2::{Digest, Sha256};
 
 /// A hash of a task's type in 16 bits, and then one of a call's input in 32. An unknown part is 0.
-/// A step or a loop has no type, and can use those bits for its
-/// [surroundings](Self::surrounded_by).
+/// A step or a loop has a fixed number in place of the type. See [`StepInput`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint(u64);
 
-/// How a call differs from its entry.
+/// Identifies the input of a step or a loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Difference {
-    Type,
-    Input,
+pub struct StepInput {
+    fingerprint: Fingerprint,
+    /// The hash that release 0.4.0 recorded for the same call, or 0 if it cannot be computed.
+    earlier: u32,
 }
+
+/// The type in the fingerprint of a step or a loop. Release 0.4.0 stored 0 there, or the hash of
+/// other data.
+const STEP_TYPE: u16 = u16::MAX;
 
 impl Fingerprint {
     /// Matches every entry.
@@ -47,28 +51,49 @@ impl Fingerprint {
         Self(leading(&Sha256::digest(kind)[..2]) << 32 | input.map_or(0, |it| Self::of_input(it).0))
     }
 
-    /// Adds the data that can reach the body of a step or a loop besides its input, such as the
-    /// variables that a script has exported.
-    #[must_use]
-    pub fn surrounded_by(self, surroundings: &[u8]) -> Self {
-        Self(leading(&Sha256::digest(surroundings)[..2]) << 32 | self.input_only().0)
+    /// Whether a child or an undo with this fingerprint may take an entry with `recorded`.
+    pub const fn matches(self, recorded: Self) -> bool {
+        let has_type = recorded.kind() == 0 || recorded.kind() == self.kind();
+        self.input() == 0 || recorded.input() == 0 || has_type && self.input() == recorded.input()
     }
 
-    #[must_use]
-    pub const fn input_only(self) -> Self {
-        Self(self.0 as u32 as u64)
+    const fn kind(self) -> u16 {
+        (self.0 >> 32) as u16
     }
 
-    /// Compares a call's fingerprint with that of its entry.
-    pub const fn difference(self, recorded: Self) -> Option<Difference> {
-        if self.0 as u32 == 0 {
-            None
-        } else if recorded.0 >> 32 != 0 && recorded.0 >> 32 != self.0 >> 32 {
-            Some(Difference::Type)
-        } else if recorded.0 as u32 != 0 && recorded.0 as u32 != self.0 as u32 {
-            Some(Difference::Input)
+    const fn input(self) -> u32 {
+        self.0 as u32
+    }
+}
+
+impl StepInput {
+    /// Opts out, and so matches every entry.
+    pub const ANY: Self = Self { fingerprint: Fingerprint::NONE, earlier: 0 };
+
+    /// `earlier` is what release 0.4.0 recorded for the same call. With [`Fingerprint::NONE`] for
+    /// it, the call matches every entry of that release.
+    pub const fn new(input: Fingerprint, earlier: Fingerprint) -> Self {
+        if input.input() == 0 {
+            return Self::ANY;
+        }
+        let fingerprint = Fingerprint((STEP_TYPE as u64) << 32 | input.input() as u64);
+        Self { fingerprint, earlier: earlier.input() }
+    }
+
+    /// The fingerprint that the call records.
+    pub const fn fingerprint(self) -> Fingerprint {
+        self.fingerprint
+    }
+
+    /// Whether the call may take the result or the idempotency key of an entry with `recorded`.
+    pub const fn matches(self, recorded: Fingerprint) -> bool {
+        if self.fingerprint.0 == 0 || recorded.input() == 0 || self.fingerprint.0 == recorded.0 {
+            return true;
+        }
+        if self.earlier == 0 {
+            recorded.kind() != STEP_TYPE
         } else {
-            None
+            recorded.input() == self.earlier
         }
     }
 }

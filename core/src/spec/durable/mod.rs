@@ -11,7 +11,7 @@ mod names;
 mod started;
 
 pub use self::error::JournalError;
-pub use self::fingerprint::{Difference, Fingerprint};
+pub use self::fingerprint::{Fingerprint, StepInput};
 pub use self::journal::{
     Committed, EntryKind, EntryState, Identity, JournalChanges, JournalEntry, JournalWrite,
     JournalWritten, Suspension, WriteResult, check_payload, child_failure, entry_bytes,

@@ -22,7 +22,7 @@ pub struct StartedStep {
     /// The step's full name.
     pub name: Box<str>,
     pub input: Fingerprint,
-    /// False if the worker has no sign that the step uses its key.
+    /// False if a worker of 0.4.0 had no sign that the step uses its key.
     pub reads_key: bool,
 }
 
@@ -60,6 +60,7 @@ impl StartedStep {
         Some(Self { name: name.into(), input, reads_key })
     }
 
+    /// The step whose start is the only change of a write.
     pub fn of_write(changes: &JournalChanges) -> Option<Self> {
         match (&changes.entries[..], &changes.forget) {
             ([entry], None) => Self::of_entry(entry),

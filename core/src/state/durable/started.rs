@@ -15,6 +15,17 @@ use crate::spec::role::Role;
 use crate::state::rows::durable::Journal;
 use crate::state::{JournalAction, JournalChange, State};
 
+/// Divides a write that ends with the start of a step into its other changes and that step.
+pub(super) fn split_off(
+    state: &State,
+    new: &JournalChanges,
+) -> Option<(JournalChanges, Box<StartedStep>)> {
+    let (last, others) = new.entries.split_last()?;
+    let step = StartedStep::of_entry(last).filter(|_| state.rules().starts_step_after_entries())?;
+    let (forget, tasks) = (new.forget.clone(), new.tasks.clone());
+    Some((JournalChanges { forget, entries: others.to_vec(), tasks }, Box::new(step)))
+}
+
 /// The started step of a journal after another write. A retry writes its reset children on the way
 /// to that step.
 pub(super) fn after_write(journal: &Journal, new: &JournalChanges) -> Option<Box<StartedStep>> {

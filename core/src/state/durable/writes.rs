@@ -46,6 +46,8 @@ pub(in crate::state) fn write_journal(
         });
         return Ok(Applied::Done);
     }
+    let (before_start, next_step) = started::split_off(state, new).unzip();
+    let new = before_start.as_ref().unwrap_or(new);
     let mut tasks = state.tasks_of_write(token, new).or(Err(Refusal::Malformed))?;
     let mut releases = new.entries.iter().filter_map(|entry| released_call(state, entry));
     if releases.any(|call| journal.newest_undo(call).is_none()) {
@@ -59,7 +61,7 @@ pub(in crate::state) fn write_journal(
         state.check_live_task_limit()?;
         state.check_record_limit()?;
     }
-    let started = started::after_write(journal, new);
+    let started = next_step.or_else(|| started::after_write(journal, new));
     if let Some(tried) = started::displaced(journal, new, bytes) {
         record_entry(state, slot, &tried, Some(token));
     }

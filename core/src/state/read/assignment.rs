@@ -61,6 +61,7 @@ impl State {
             tags: tagged.about.tags.clone(),
             trace: TraceContext::from_stored(traced.body.trace()),
             key_run: journal.as_ref().and_then(|_| self.records.journal(run.slot)?.head.key_run),
+            accepts_held_entries: journal.is_some() && self.rules().starts_step_after_entries(),
             journal,
             stores_error_class: true,
             follows_unknown_outcome: head.is_some_and(|it| it.has_unknown_outcome),

@@ -119,6 +119,8 @@ rules! {
     LEVEL_5 {
         /// A run records that one of its attempts has an unknown outcome.
         records_unknown_outcome,
+        /// A write that adds entries can end with the start of a step.
+        starts_step_after_entries,
     }
 }
 

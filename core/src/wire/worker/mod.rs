@@ -393,6 +393,7 @@ fn encode_assignment(assignment: Assignment) -> pb::AttemptAssignment {
         journal: assignment.journal.map(|it| pb::RunJournal {
             entries: durable::encode_entries(it),
             key_run: assignment.key_run.map_or(0, |run| run.0),
+            accepts_held_entries: assignment.accepts_held_entries,
         }),
     }
 }
@@ -406,6 +407,7 @@ fn decode_assignment(assignment: pb::AttemptAssignment) -> Result<Assignment, Fr
         task_name: assignment.task_name.into(),
         run: RunNumber(assignment.run),
         key_run: assignment.journal.as_ref().map(|it| RunNumber(it.key_run)).filter(|it| it.0 != 0),
+        accepts_held_entries: assignment.journal.as_ref().is_some_and(|it| it.accepts_held_entries),
         attempt: u16::try_from(assignment.attempt)
             .map_err(|_| FrameError::Invalid { field: "attempt" })?,
         kind: name("kind", assignment.kind)?,

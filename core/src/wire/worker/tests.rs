@@ -105,6 +105,7 @@ fn leader_frames() -> Vec<LeaderFrame> {
             journal: None,
             stores_error_class: true,
             follows_unknown_outcome: true,
+            accepts_held_entries: true,
             at_most_once: true,
             key_run: None,
         }]),

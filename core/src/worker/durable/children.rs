@@ -57,15 +57,14 @@ impl Replay {
         task: ChildCall,
         joins: bool,
     ) -> Result<Answer, Halt> {
-        let (call, input) = (self.name(name, EntryKind::Child)?, task.fingerprint());
-        let (recorded, name) = (self.take_matching(&call, input)?, call.full);
-        match recorded {
+        let (name, input) = (self.name(name)?, task.fingerprint());
+        match self.take_matching(&name, EntryKind::Child, |it| input.matches(it))? {
             Some(entry) if entry.state == EntryState::Reset => {}
             Some(entry) => {
                 self.children.insert(name.clone(), entry);
                 return if joins { self.join(&name) } else { Ok(Answer::Started(name)) };
             }
-            None => self.check_all_read(&format!("reached the new child `{name}`"))?,
+            None => self.check_is_next(EntryKind::Child, &name)?,
         }
         self.check_may_start()?;
         let mut write = JournalChanges::default();
@@ -86,12 +85,12 @@ impl Replay {
     }
 
     pub(super) fn undo(&mut self, name: &str, task: ChildCall) -> Result<Answer, Halt> {
-        let (call, input) = (self.name(name, EntryKind::Undo)?, task.fingerprint());
-        let entry = succeeded(&*call.full, EntryKind::Undo, Bytes::new()).with_fingerprint(input);
-        if self.take_matching(&call, input)?.is_some() {
+        let (name, input) = (self.name(name)?, task.fingerprint());
+        let entry = succeeded(name, EntryKind::Undo, Bytes::new()).with_fingerprint(input);
+        if self.take_matching(&entry.name, entry.kind, |it| input.matches(it))?.is_some() {
             return Ok(Answer::Return(entry));
         }
-        self.check_all_read(&format!("reached the new undo `{}`", entry.name))?;
+        self.check_is_next(entry.kind, &entry.name)?;
         let mut write = JournalChanges::default();
         add_task(&mut write, entry.clone(), task);
         self.send(write, Then::Answer(Answer::Return(entry)))
@@ -102,13 +101,14 @@ impl Replay {
         if self.take(&entry.name, entry.kind)?.is_some() {
             return Ok(Answer::Return(entry));
         }
-        self.check_all_read(&format!("reached the new release `{}`", entry.name))?;
+        self.check_all_read(Some(entry.kind), || {
+            format!("reached the new release `{}`", entry.name)
+        })?;
         self.write(None, entry.clone(), Then::Answer(Answer::Return(entry)))
     }
 
     pub(super) fn map(&mut self, name: &str, tasks: Vec<ChildCall>) -> Result<Answer, Halt> {
-        let (name, count, max) =
-            (self.name(name, EntryKind::Map)?.full, tasks.len(), limits::MAP_ITEMS_MAX);
+        let (name, count, max) = (self.name(name)?, tasks.len(), limits::MAP_ITEMS_MAX);
         if count > max {
             return Err(misuse(&format!(
                 "the map `{name}` has {count} items, but the limit is {max}; give each child \
@@ -144,7 +144,9 @@ impl Replay {
             durable::check_full_name(&item)?;
             durable::check_payload(&item, &task.payload)?;
             let is_full = |it: &JournalChanges| it.entries.len() >= limits::ROWS_PER_COMMAND_MAX;
-            if writes.last().is_none_or(is_full) || bytes >= MAP_WRITE_BYTES {
+            // Held guards need room in the first write.
+            let has_guards = writes.len() == 1 && !self.held.guards.is_empty();
+            if writes.last().is_none_or(is_full) || has_guards || bytes >= MAP_WRITE_BYTES {
                 writes.push(JournalChanges::default());
                 bytes = 0;
             }
@@ -153,7 +155,7 @@ impl Replay {
             }
         }
         if !writes.is_empty() {
-            self.check_all_read(&format!("reached the new map `{name}`"))?;
+            self.check_is_next(EntryKind::Map, &name)?;
             self.check_may_start()?;
             if count == 0 {
                 return self.send(writes.remove(0), Then::Answer(Answer::ReturnAll(recorded)));
@@ -187,8 +189,7 @@ impl Replay {
         candidates: Vec<(Box<str>, Option<ChildCall>)>,
         timeout_ms: Option<u64>,
     ) -> Result<Answer, Halt> {
-        let (call, max) = (self.name(name, EntryKind::First)?, limits::WAITS_MAX - 1);
-        let name = call.full.clone();
+        let (name, max) = (self.name(name)?, limits::WAITS_MAX - 1);
         let candidates = candidates.into_iter().map(|(key, task)| Ok((escaped(&key)?, task)));
         let candidates = candidates.collect::<Result<Vec<_>, Halt>>()?;
         let keys = BTreeSet::from_iter(candidates.iter().map(|(key, _)| key));
@@ -208,8 +209,8 @@ impl Replay {
             let mut entry = pending(&format!("{name}/{key}"), kind).with_fingerprint(input);
             match task {
                 _ if !is_new => {
-                    entry = self.take(&entry.name, kind)?.ok_or_else(other_keys)?;
-                    self.compare(&call, input, &entry)?;
+                    let found = self.take_matching(&entry.name, kind, |it| input.matches(it))?;
+                    entry = found.ok_or_else(other_keys)?;
                     recorded.push(entry.clone());
                 }
                 Some(task) => drop(add_task(&mut write, entry.clone(), task)),
@@ -220,7 +221,7 @@ impl Replay {
             }
         }
         if is_new {
-            self.check_all_read(&format!("reached the new first `{name}`"))?;
+            self.check_is_next(EntryKind::First, &name)?;
             self.check_may_start()?;
             return self.send(write, Then::Race);
         }

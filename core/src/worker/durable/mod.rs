@@ -3,6 +3,7 @@
 //! Python and TypeScript SDKs repeat.
 
 mod children;
+mod held;
 mod matching;
 mod steps;
 
@@ -17,13 +18,14 @@ use core::time::Duration;
 use bytes::Bytes;
 
 pub use self::children::ChildCall;
+use self::held::Held;
 use self::matching::Scope;
 use self::steps::RunningStep;
 pub use self::steps::StepRetries;
 use super::io::HandlerExit;
 use crate::spec::durable::{
     EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalError, StartedStep,
-    Suspension, WriteResult,
+    StepInput, Suspension, WriteResult,
 };
 
 /// What the function asks for.
@@ -32,7 +34,7 @@ pub enum Call {
     /// Answered with the recorded result, or with [`Answer::RunStep`].
     Step {
         name: Box<str>,
-        input: Fingerprint,
+        input: StepInput,
     },
     /// The running step has failed, and runs again after this delay. See [`Replay::next_try`].
     RetryStep {
@@ -43,6 +45,12 @@ pub enum Call {
         failed: bool,
         value: Bytes,
     },
+    /// Like a successful [`Self::EndStep`], but the result may wait for the write that starts the
+    /// next step. See [`Replay::flush`].
+    HoldResult(Bytes),
+    /// The function has made a call that its host cannot replay safely, for this reason. The run
+    /// diverges, so that a deploy can repair it.
+    Refuse(String),
     Sleep {
         name: Box<str>,
         ms: u64,
@@ -56,8 +64,8 @@ pub enum Call {
     /// Answered with the loop's recorded result, or with [`Answer::Iterate`].
     Loop {
         name: Box<str>,
-        /// Identifies the initial state.
-        input: Fingerprint,
+        /// Identifies the initial state and the arguments.
+        input: StepInput,
     },
     /// Ends an iteration of the innermost loop, with the state for the next one.
     Next(Bytes),
@@ -117,7 +125,8 @@ pub enum Answer {
     Started(Box<str>),
     /// The settled children of a map, in the order of its items.
     ReturnAll(Vec<JournalEntry>),
-    Left,
+    /// The answer to [`Call::Leave`] and [`Replay::flush`].
+    Nothing,
     /// Commit these changes, and pass the result to [`Replay::written`].
     Write(JournalChanges),
     /// End the attempt like this, without running more of the function.
@@ -139,12 +148,9 @@ pub struct Replay {
     children: BTreeMap<Box<str>, JournalEntry>,
     progress: Progress,
     should_yield: bool,
-    /// The step that an earlier attempt has started, until this one reaches it or a new step.
+    /// The step that an earlier attempt has started, until this one reaches it.
     started: Option<StartedStep>,
-    warnings: Vec<String>,
-    /// The surroundings of the calls that have got a warning about them, and those of their
-    /// entries.
-    other_surroundings: Vec<[u64; 2]>,
+    held: Held,
 }
 
 #[derive(Debug)]
@@ -173,8 +179,14 @@ enum Then {
     Resume,
     /// The step runs again if the written timer has ended.
     Retry(RunningStep),
-    /// The step continues.
-    Run(RunningStep),
+    /// The step's start is recorded, and its body runs.
+    Run {
+        step: RunningStep,
+        may_yield: bool,
+    },
+    /// The held result is recorded, and this call follows it.
+    Call(Box<Call>),
+    Halt(Halt),
     Started(Box<str>),
     Join(Box<str>),
     /// The written race decides.
@@ -186,21 +198,17 @@ enum Then {
 type Halt = Box<HandlerExit>;
 
 impl Replay {
-    pub fn new(journal: Vec<JournalEntry>) -> Self {
+    pub fn new(journal: Vec<JournalEntry>, accepts_held_entries: bool) -> Self {
         let started = journal.iter().find_map(StartedStep::of_entry);
         let entries = journal.into_iter().map(|entry| (entry.name.clone(), entry));
         let (changes, unread) = entries.partition(|(_, entry)| entry.is_guard());
-        Self { unread, changes, started, ..Self::default() }
+        let held = Held { is_accepted: accepts_held_entries, ..Held::default() };
+        Self { unread, changes, started, held, ..Self::default() }
     }
 
     /// Whether the function has yet to reach a recorded call.
     pub fn is_replaying(&self) -> bool {
         !self.unread.is_empty()
-    }
-
-    /// The lines that the calls so far want in the attempt's log.
-    pub fn take_warnings(&mut self) -> Vec<String> {
-        core::mem::take(&mut self.warnings)
     }
 
     /// Answers a call. After [`Answer::Halt`], every call gets that answer.
@@ -209,27 +217,35 @@ impl Replay {
             (Progress::Halted(exit), _) => Err(exit),
             (Progress::InStep(step), Call::EndStep { failed, value }) => {
                 let state = if failed { EntryState::Failed } else { EntryState::Succeeded };
-                let entry = JournalEntry::new(step.name, EntryKind::Step, state, value)
-                    .with_fingerprint(step.input);
+                let entry = step.entry(state, value);
                 self.write(None, entry.clone(), Then::Answer(Answer::Return(entry)))
             }
+            (Progress::InStep(step), Call::HoldResult(value)) => {
+                self.hold_result(step.entry(EntryState::Succeeded, value))
+            }
+            (Progress::InStep(_), Call::Refuse(reason)) => Err(refused(&reason)),
             (Progress::InStep(step), Call::RetryStep { after_ms }) => {
                 self.retry_step(step, after_ms)
             }
             (Progress::InStep(step), _) => Err(overlap(&format!("the step `{}`", step.name))),
             (Progress::Writing(_), _) => Err(overlap("another call")),
-            (Progress::Idle, call) => self.begin(call),
+            (Progress::Idle, call @ (Call::Step { .. } | Call::Changed(_))) => self.begin(call),
+            (Progress::Idle, call) => match self.held.result.take() {
+                Some(it) => Ok(Answer::Write(self.write_result(it, Then::Call(Box::new(call))))),
+                None => self.begin(call),
+            },
         };
         self.or_halt(answer)
     }
 
-    /// Answers the call whose write has been committed or refused. Upholds S118: the function sees
-    /// a result only once every later attempt will.
+    /// Answers the call whose write has been committed or refused. Upholds S118: a step runs only
+    /// once every later attempt will see the results that its input came from.
     pub fn written(&mut self, result: WriteResult) -> Answer {
         self.should_yield = result.as_ref().is_ok_and(|it| it.should_yield);
         let answer = match (core::mem::replace(&mut self.progress, Progress::Idle), result) {
             (Progress::Halted(exit), _) => Err(exit),
             (_, Err(error)) => Err(error.into()),
+            (Progress::Writing(Then::Halt(exit)), Ok(_)) => Err(exit),
             (Progress::Writing(Then::Answer(answer)), Ok(_)) => Ok(answer),
             (Progress::Writing(Then::Resume), Ok(mut it)) if it.waits.len() == 1 => {
                 self.resume(it.waits.remove(0))
@@ -237,7 +253,9 @@ impl Replay {
             (Progress::Writing(Then::Retry(step)), Ok(mut it)) if it.waits.len() == 1 => {
                 self.resume(it.waits.remove(0)).and_then(|_| self.run_step(step))
             }
-            (Progress::Writing(Then::Run(step)), Ok(_)) => Ok(self.enter_step(step)),
+            (Progress::Writing(Then::Run { step, may_yield: true }), Ok(_)) => self.run_step(step),
+            (Progress::Writing(Then::Run { step, .. }), Ok(_)) => Ok(self.enter_step(step)),
+            (Progress::Writing(Then::Call(call)), Ok(_)) => self.begin(*call),
             (Progress::Writing(Then::Started(name)), Ok(it)) => {
                 if let Some(child) = self.children.get_mut(&name) {
                     child.identity.child_number = it.child_number;
@@ -259,7 +277,7 @@ impl Replay {
 
     /// How the attempt ends, given that the function has ended with `exit`.
     pub fn finish(self, exit: HandlerExit) -> HandlerExit {
-        let ended = match exit.succeeded {
+        let ended = || match exit.succeeded {
             true => "returned".into(),
             false => format!("failed ({})", exit.error.lines().next().unwrap_or_default()),
         };
@@ -268,12 +286,15 @@ impl Replay {
             Progress::InStep(_) | Progress::Writing(_) if exit.succeeded => *misuse(
                 "the function returned while a call was in progress; wait for each call to finish",
             ),
-            _ => self.check_all_read(&ended).map_or_else(|halt| *halt, |()| exit),
+            _ => self.check_all_read(None, ended).map_or_else(|halt| *halt, |()| exit),
         }
     }
 
     fn or_halt(&mut self, answer: Result<Answer, Halt>) -> Answer {
         answer.unwrap_or_else(|exit| {
+            if let Some(result) = self.held.result.take() {
+                return Answer::Write(self.write_result(result, Then::Halt(exit)));
+            }
             self.progress = Progress::Halted(exit.clone());
             Answer::Halt(exit)
         })
@@ -304,7 +325,7 @@ impl Replay {
                 // A replay runs this iteration again, so it sees the same guards.
                 let guards = self.leave_loop()?.scope.guards;
                 self.scope().guards.extend(guards);
-                Ok(Answer::Left)
+                Ok(Answer::Nothing)
             }
             Call::Release(name) => self.release(&name),
             Call::Start { name, task } => self.start(&name, task, false),
@@ -315,7 +336,8 @@ impl Replay {
                 self.first(&name, candidates, timeout_ms)
             }
             Call::Undo { name, task } => self.undo(&name, task),
-            Call::EndStep { .. } | Call::RetryStep { .. } => {
+            Call::Refuse(reason) => Err(refused(&reason)),
+            Call::EndStep { .. } | Call::HoldResult(_) | Call::RetryStep { .. } => {
                 Err(misuse("a step ended, but none was in progress"))
             }
         }
@@ -332,12 +354,11 @@ impl Replay {
         if is_recorded || !is_new {
             return Ok(Answer::Changed(is_new));
         }
-        let entry = succeeded(name, EntryKind::Change, Bytes::new());
-        self.write(None, entry, Then::Answer(Answer::Changed(true)))
+        self.hold_guard(succeeded(name, EntryKind::Change, Bytes::new()))
     }
 
     fn wait(&mut self, name: &str, kind: EntryKind, ms: Option<u64>) -> Result<Answer, Halt> {
-        let name = self.name(name, kind)?.full;
+        let name = self.name(name)?;
         if let Some(entry) = self.take(&name, kind)? {
             return self.resume(entry);
         }
@@ -354,14 +375,13 @@ impl Replay {
     }
 
     fn suspend(&self, awaits: Box<str>) -> Halt {
-        let diverged = self.check_all_read(&format!("reached the wait `{awaits}`")).err();
+        let diverged = self.check_all_read(None, || format!("reached the wait `{awaits}`")).err();
         diverged.unwrap_or_else(|| suspended(Suspension::Awaits(awaits), String::new()))
     }
 
-    fn enter_loop(&mut self, name: &str, input: Fingerprint) -> Result<Answer, Halt> {
-        let call = self.name(name, EntryKind::Loop)?;
-        let name = call.full.clone();
-        if let Some(result) = self.take_matching(&call, input)? {
+    fn enter_loop(&mut self, name: &str, input: StepInput) -> Result<Answer, Halt> {
+        let (name, matches) = (self.name(name)?, |recorded| input.matches(recorded));
+        if let Some(result) = self.take_matching(&name, EntryKind::Loop, matches)? {
             return Ok(Answer::Return(result));
         }
         // Only one iteration has entries, and its state sorts before the others.
@@ -369,10 +389,9 @@ impl Replay {
         let mut later = self.unread.range::<str, _>((Bound::Included(&*prefix), Bound::Unbounded));
         let number = later.next().and_then(|(first, _)| first.strip_prefix(&prefix)?.parse().ok());
         let number = number.unwrap_or(1);
-        let state = self.take(&format!("{name}/{number}"), EntryKind::Loop)?;
-        state.iter().try_for_each(|state| self.compare(&call, input, state))?;
+        let state = self.take_matching(&format!("{name}/{number}"), EntryKind::Loop, matches)?;
         // The later entries still descend from the recorded initial state.
-        let input = state.as_ref().map_or(input, |it| it.identity.fingerprint);
+        let input = state.as_ref().map_or(input.fingerprint(), |it| it.identity.fingerprint);
         self.loops.push(Iteration { name, number, input, scope: Scope::default() });
         Ok(Answer::Iterate { number, state: state.map(|it| it.value) })
     }
@@ -390,22 +409,6 @@ impl Replay {
             again_after: Some(Duration::ZERO),
             ..HandlerExit::failure("", true)
         }))
-    }
-
-    fn write(
-        &mut self,
-        forget: Option<Box<str>>,
-        entry: JournalEntry,
-        then: Then,
-    ) -> Result<Answer, Halt> {
-        self.check_all_read(&format!("reached the new {} `{}`", entry.kind.name(), entry.name))?;
-        self.send(JournalChanges { forget, entries: alloc::vec![entry], tasks: Vec::new() }, then)
-    }
-
-    fn send(&mut self, changes: JournalChanges, then: Then) -> Result<Answer, Halt> {
-        changes.check()?;
-        self.progress = Progress::Writing(then);
-        Ok(Answer::Write(changes))
     }
 }
 
@@ -431,11 +434,14 @@ fn overlap(other: &str) -> Halt {
 }
 
 fn diverged(how: &str) -> Halt {
-    let error = format!(
-        "DIVERGED: the code {how}; deploy the earlier code again, or guard the change with \
-         `changed`; if the code is unchanged, move whatever varies between attempts into a step"
-    );
-    suspended(Suspension::Diverged, error)
+    refused(&format!(
+        "the code {how}; deploy the earlier code again, or guard the change with `changed`; if the \
+         code is unchanged, move whatever varies between attempts into a step"
+    ))
+}
+
+fn refused(reason: &str) -> Halt {
+    suspended(Suspension::Diverged, format!("DIVERGED: {reason}"))
 }
 
 fn suspended(suspension: Suspension, error: String) -> Halt {

@@ -1,14 +1,14 @@
 //! Replays a step, and the timers between its tries.
 
 use alloc::boxed::Box;
-use alloc::format;
 
 use bytes::Bytes;
 
+use super::matching::other_input;
 use super::{Answer, Call, Halt, Progress, Replay, Then};
 use crate::id::RunNumber;
 use crate::spec::durable::{
-    EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, KeptKey, StartedStep,
+    EntryKind, EntryState, JournalChanges, JournalEntry, KeptKey, StartedStep, StepInput,
     retry_timer,
 };
 
@@ -30,10 +30,17 @@ impl StepRetries {
 #[derive(Clone, Debug)]
 pub(super) struct RunningStep {
     pub(super) name: Box<str>,
-    pub(super) input: Fingerprint,
+    input: StepInput,
     /// The number of its tries that have failed.
     failures: u32,
     is_start_recorded: bool,
+}
+
+impl RunningStep {
+    pub(super) fn entry(self, state: EntryState, value: Bytes) -> JournalEntry {
+        JournalEntry::new(self.name, EntryKind::Step, state, value)
+            .with_fingerprint(self.input.fingerprint())
+    }
 }
 
 impl Replay {
@@ -48,16 +55,19 @@ impl Replay {
     }
 
     /// The write that records that the running step has its idempotency key, unless there has been
-    /// one. [`Self::written`] then answers with [`Answer::RunStep`] again.
-    pub fn record_start(&mut self, reads_key: bool) -> Option<JournalChanges> {
+    /// one. [`Self::written`] then answers with [`Answer::RunStep`] again, or yields. A host whose
+    /// functions have guards or held results must make this write before every step.
+    pub fn record_start(&mut self) -> Option<JournalChanges> {
         let Progress::InStep(step) = &self.progress else { return None };
         if step.is_start_recorded {
             return None;
         }
-        let entry = StartedStep { name: step.name.clone(), input: step.input, reads_key }.entry();
+        let (name, input) = (step.name.clone(), step.input.fingerprint());
+        let entries = alloc::vec![StartedStep { name, input, reads_key: true }.entry()];
         let step = RunningStep { is_start_recorded: true, ..step.clone() };
-        self.progress = Progress::Writing(Then::Run(step));
-        Some(JournalChanges { entries: alloc::vec![entry], ..JournalChanges::default() })
+        // Without a result, an attempt that yielded here might never make progress.
+        let then = Then::Run { step, may_yield: self.held.result.is_some() };
+        Some(self.with_held(JournalChanges { entries, ..JournalChanges::default() }, then))
     }
 
     /// The run number in the running step's idempotency key, if it has a [`KeptKey`].
@@ -65,50 +75,34 @@ impl Replay {
         let Progress::InStep(step) = &self.progress else { return None };
         let changes = Some(&self.changes).filter(|it| !it.is_empty())?;
         let kept = KeptKey::of_entry(changes.get(&*KeptKey::name_for(&step.name))?)?;
-        kept.is_for(step.input).then_some(kept.run)
+        step.input.matches(kept.input).then_some(kept.run)
     }
 
-    pub(super) fn step(&mut self, name: &str, mut input: Fingerprint) -> Result<Answer, Halt> {
-        let (call, mut failures) = (self.name(name, EntryKind::Step)?, 0);
+    pub(super) fn step(&mut self, name: &str, input: StepInput) -> Result<Answer, Halt> {
+        let (name, mut failures) = (self.name(name)?, 0);
+        // The receiver may answer for the input that it first got with this step's key.
+        let first = self.started.take_if(|it| it.name == name).map(|it| it.input).or_else(|| {
+            let changes = Some(&self.changes).filter(|it| !it.is_empty())?;
+            Some(changes.get(&*StartedStep::tried_name(&name))?.identity.fingerprint)
+        });
+        if first.is_some_and(|it| !input.matches(it)) {
+            return Err(other_input(EntryKind::Step, &name));
+        }
         while self.is_replaying()
-            && let Some(timer) =
-                self.take(&retry_timer(&call.full, failures + 1), EntryKind::Timer)?
+            && let Some(timer) = self.take(&retry_timer(&name, failures + 1), EntryKind::Timer)?
         {
             self.resume(timer)?;
             failures += 1;
         }
-        let started = self.started.take_if(|it| it.name == call.full);
-        if let Some(entry) = self.take_matching(&call, input)? {
-            return Ok(Answer::Return(entry));
+        match self.take_matching(&name, EntryKind::Step, |it| input.matches(it))? {
+            Some(entry) => Ok(Answer::Return(entry)),
+            None => self.run_step(RunningStep { name, input, failures, is_start_recorded: false }),
         }
-        let first = started.map(|it| it.input).or_else(|| {
-            let changes = Some(&self.changes).filter(|it| !it.is_empty())?;
-            Some(changes.get(&*StartedStep::tried_name(&call.full))?.identity.fingerprint)
-        });
-        if let Some(first) = first.filter(|first| input.difference(*first).is_some()) {
-            let entry =
-                JournalEntry::new(&*call.full, EntryKind::Step, EntryState::Pending, Bytes::new());
-            self.compare(&call, input, &entry.with_fingerprint(first))?;
-            // The receiver may answer for the input that it first got with this key.
-            input = first;
-        }
-        self.run_step(RunningStep { name: call.full, input, failures, is_start_recorded: false })
     }
 
     pub(super) fn run_step(&mut self, step: RunningStep) -> Result<Answer, Halt> {
-        let name = &step.name;
-        if self.is_replaying() {
-            self.check_all_read(&format!("reached the new step `{name}`"))?;
-        }
+        self.check_is_next(EntryKind::Step, &step.name)?;
         self.check_may_start()?;
-        if let Some(started) = self.started.take() {
-            let other = &started.name;
-            self.changes.entry(StartedStep::tried_name(other).into()).or_insert(started.entry());
-            self.warnings.push(format!(
-                "the step `{other}` has started and may have had its effect, but the code now runs \
-                 `{name}`, with another idempotency key; guard such a change with `changed`"
-            ));
-        }
         Ok(self.enter_step(step))
     }
 

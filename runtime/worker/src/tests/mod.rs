@@ -34,6 +34,7 @@ fn assignment(token: u64, kind: &str, payload: impl Into<Bytes>) -> Assignment {
         journal: None,
         stores_error_class: true,
         follows_unknown_outcome: false,
+        accepts_held_entries: false,
         at_most_once: false,
         key_run: None,
     }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use dtask_core::id::Token;
-use dtask_core::spec::durable::Fingerprint;
+use dtask_core::spec::durable::{Fingerprint, StepInput};
 use tokio::process::ChildStdin;
 
 use super::wire::Surroundings;
@@ -42,10 +42,11 @@ impl Inputs {
         input: Option<Vec<u8>>,
         surroundings: Option<Surroundings>,
         mask: &SecretMask,
-    ) -> Fingerprint {
-        let Some(input) = input else { return Fingerprint::NONE };
+    ) -> StepInput {
+        let Some(input) = input else { return StepInput::ANY };
         let input = Fingerprint::of_input(&mask.unnoted(input));
-        surroundings.map_or(input, |it| input.surrounded_by(&self.changes(it, mask)))
+        let _changes = surroundings.map(|it| self.changes(it, mask));
+        StepInput::new(input, input)
     }
 
     fn changes(&self, surroundings: Surroundings, mask: &SecretMask) -> Vec<u8> {

@@ -114,7 +114,7 @@ impl Flow {
         assignment: &mut Assignment,
         cwd: Option<&str>,
     ) -> Option<(Box<Self>, FlowControl)> {
-        let replay = Replay::new(assignment.journal.take()?);
+        let replay = Replay::new(assignment.journal.take()?, assignment.accepts_held_entries);
         let run = assignment.key_run.unwrap_or(assignment.run);
         let Assignment { task_id, scheduled_for, queue, .. } = &*assignment;
         let (sender, written) = mpsc::unbounded_channel();
@@ -219,7 +219,7 @@ impl Flow {
             },
             Answer::Started(handle) => self.exit(0, format!("{handle}\n").as_bytes()).await,
             Answer::RunStep(name) => {
-                if let Some(changes) = self.replay.record_start(self.uses_key) {
+                if let Some(changes) = self.replay.record_start() {
                     log.write_journal(changes).await;
                     return Ok(());
                 }
@@ -234,7 +234,7 @@ impl Flow {
             }
             Answer::Changed(is_new) => self.exit(u8::from(!is_new), b"").await,
             // `receive` has replied, with the body's exit code.
-            Answer::Left => Ok(()),
+            Answer::Nothing => Ok(()),
             Answer::Write(changes) => {
                 log.write_journal(changes).await;
                 Ok(())
@@ -273,9 +273,9 @@ impl Flow {
                 self.check_order(depth, &operation)?;
                 let Some(call) = self.begin(operation, mask).await? else { return Ok(None) };
                 let input =
-                    if let Call::Step { input, .. } = &call { *input } else { Fingerprint::NONE };
+                    if let Call::Step { input, .. } = &call { input.fingerprint() } else { Fingerprint::NONE };
                 let answer = self.replay.call(call);
-                let mut warnings = self.replay.take_warnings();
+                let mut warnings = Vec::new();
                 if input != Fingerprint::NONE && self.replayed.is_ambiguous(&answer, input) {
                     warnings.push(format!(
                         "several steps named `{name}` have the same command, and a replay tells \

@@ -94,7 +94,7 @@ impl Fields<'_> {
                     };
                 step_end = Some((failed, self.mask.all(value)));
                 retries = self.retries()?;
-                Call::Step { name, input: Fingerprint::NONE }
+                Call::Step { name, input: dtask_core::spec::durable::StepInput::ANY }
             }
             "sleep" => Call::Sleep { name, ms: self.duration("for")?.ok_or(".for: is required")? },
             "event" => Call::Event { name, timeout_ms: self.duration("timeout")? },

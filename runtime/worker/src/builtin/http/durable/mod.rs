@@ -138,14 +138,14 @@ impl HttpFlow {
         mask: &SecretMask,
         log: &AttemptLog,
     ) -> Option<HandlerExit> {
-        let mut replay = Replay::new(self.journal.values().cloned().collect());
+        let mut replay = Replay::new(self.journal.values().cloned().collect(), false);
         let (mut has_written, mut should_yield) = (false, false);
         let last_step = calls.iter().rposition(|it| it.step_end.is_some()).unwrap_or(0);
         for (index, listed) in calls.into_iter().enumerate() {
             let ListedCall { name, call, step_end, retries } = listed;
             let entries = names::missing(&self.journal, &name, &call);
             let mut answer = replay.call(call);
-            for warning in replay.take_warnings() {
+            for warning in Vec::<String>::new() {
                 if self.warned.insert(name.clone()) {
                     self.warnings.warn(log, &name, &mask.text(&warning)).await;
                 }
