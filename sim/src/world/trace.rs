@@ -279,6 +279,7 @@ probes! {
     EarlyEventTaken = "wait took an early event",
     EventNotAwaited = "event refused by if_waiting",
     LoopContinued = "loop continued by a later attempt",
+    StartFollowedHeldEntry = "step started in the write of a guard or a result",
     OldBranchKept = "changed kept a run on the old branch",
     FunctionEnded = "replayed function matched the oracle",
     RaceWonByChild = "child won a race",

@@ -1,22 +1,24 @@
 //! Tests of journal writes and of the replay of durable functions.
 
+use alloc::string::String;
+
 use super::*;
 use crate::spec::durable::EntryKind::{self, Change, Loop, Step, Timer};
 use crate::spec::durable::{
-    Committed, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalWritten, Suspension,
-    escape_name,
+    Committed, EntryState, Fingerprint, JournalChanges, JournalEntry, JournalWritten, StartedStep,
+    StepInput, Suspension, escape_name,
 };
-use crate::worker::durable::{Answer, Call, Replay};
+use crate::worker::durable::{Answer, Call, ChildCall, Replay};
 
 fn recorded(entries: &[(&str, EntryKind)]) -> Replay {
     let entry = |&(name, kind): &(&str, _)| {
         JournalEntry::new(name, kind, EntryState::Succeeded, Bytes::from_static(b"7"))
     };
-    Replay::new(entries.iter().map(entry).collect())
+    Replay::new(entries.iter().map(entry).collect(), true)
 }
 
 fn step(name: &str) -> Call {
-    Call::Step { name: name.into(), input: Fingerprint::NONE }
+    Call::Step { name: name.into(), input: StepInput::ANY }
 }
 
 fn halt(answer: Answer) -> HandlerExit {
@@ -24,21 +26,23 @@ fn halt(answer: Answer) -> HandlerExit {
     *exit
 }
 
-#[test]
-fn other_surroundings_warn_once_each_and_hide_no_other_input() {
-    let of = |input: &[u8], rest: &[u8]| Fingerprint::of_input(input).surrounded_by(rest);
-    let entry = |name| {
-        JournalEntry::new(name, Step, EntryState::Succeeded, Bytes::new())
-            .with_fingerprint(of(b"pay", b"a"))
-    };
-    let mut replay = Replay::new(["pay", "pay#2", "pay#3", "pay#4", "pay#5"].map(entry).into());
-    for (surroundings, warnings) in [(b"a", 0), (b"b", 1), (b"b", 0), (b"c", 1)] {
-        let input = of(b"pay", surroundings);
-        assert!(matches!(replay.call(Call::Step { name: "pay".into(), input }), Answer::Return(_)));
-        assert_eq!(replay.take_warnings().len(), warnings);
-    }
-    let exit = halt(replay.call(Call::Step { name: "pay".into(), input: of(b"other", b"b") }));
-    assert_eq!(exit.suspension, Some(Suspension::Diverged));
+fn names(answer: Answer) -> Vec<String> {
+    let Answer::Write(changes) = answer else { panic!("{answer:?} is no write") };
+    changes.entries.iter().map(|entry| entry.name.as_ref().into()).collect()
+}
+
+fn start(replay: &mut Replay, name: &str) -> Vec<String> {
+    assert_eq!(replay.call(step(name)), Answer::RunStep(name.into()));
+    names(Answer::Write(replay.record_start().expect("the step has just begun")))
+}
+
+/// A replay whose step `a` has ended with a result that it may hold.
+fn after_step(accepts_held_entries: bool) -> (Replay, Answer) {
+    let mut replay = Replay::new(Vec::new(), accepts_held_entries);
+    start(&mut replay, "a");
+    replay.written(Ok(Committed::default()));
+    let answer = replay.call(Call::HoldResult(Bytes::new()));
+    (replay, answer)
 }
 
 #[test]
@@ -102,10 +106,9 @@ fn guard_takes_the_new_branch_only_for_runs_that_have_not_passed_it() {
     let guard = ("tax#changed", Change);
     assert_eq!(recorded(&[guard, ("new", Step)]).call(changed()), Answer::Changed(true));
     let mut fresh = recorded(&[]);
-    assert!(matches!(fresh.call(changed()), Answer::Write(_)));
-    assert_eq!(fresh.written(Ok(Committed::default())), Answer::Changed(true));
+    assert_eq!(fresh.call(changed()), Answer::Changed(true));
     // A step of the same name is the same entry with and without the guard.
-    assert_eq!(fresh.call(step("tax")), Answer::RunStep("tax".into()));
+    assert_eq!(start(&mut fresh, "tax"), ["tax#changed", "#started"]);
     assert_eq!(recorded(&[guard]).call(step("tax")), Answer::RunStep("tax".into()));
 }
 
@@ -114,7 +117,7 @@ fn loop_resumes_in_its_recorded_iteration() {
     let mut replay = recorded(&[("month/12", Loop), ("month/12/poll", Timer)]);
     let state = Some(Bytes::from_static(b"7"));
     assert_eq!(
-        replay.call(Call::Loop { name: "month".into(), input: Fingerprint::NONE }),
+        replay.call(Call::Loop { name: "month".into(), input: StepInput::ANY }),
         Answer::Iterate { number: 12, state }
     );
     assert!(matches!(replay.call(Call::Sleep { name: "poll".into(), ms: 1 }), Answer::Return(_)));
@@ -154,22 +157,95 @@ fn guard_that_was_false_stays_false() {
 }
 
 #[test]
-fn other_input_warns_for_a_single_call_and_diverges_for_a_repeated_one() {
-    let pay = |input: &[u8]| Call::Step { name: "pay".into(), input: Fingerprint::of_input(input) };
-    let paid = |name: &str| {
-        JournalEntry::new(name, Step, EntryState::Succeeded, Bytes::new())
-            .with_fingerprint(Fingerprint::of_input(b"a"))
-    };
-    let mut single = Replay::new(vec![paid("pay")]);
-    assert_eq!(
-        (single.call(pay(b"b")), single.take_warnings().len()),
-        (Answer::Return(paid("pay")), 1)
-    );
-    for mut replay in [single, Replay::new(vec![paid("pay"), paid("pay#2")])] {
-        assert_eq!(halt(replay.call(pay(b"c"))).suspension, Some(Suspension::Diverged));
+fn step_takes_only_an_entry_with_its_own_input() {
+    let [a, b, command] = [b"a", b"b", b"c"].map(|it| Fingerprint::of_input(it));
+    let none = Fingerprint::NONE;
+    let new = |input| StepInput::new(input, none).fingerprint();
+    // Release 0.4.0 also stored a hash in the type's bits.
+    let old = |input: Fingerprint| Fingerprint::from_bits(7 << 32 | input.bits());
+    for (input, recorded, returns) in [
+        (StepInput::new(a, none), new(a), true),
+        (StepInput::new(a, none), new(b), false),
+        (StepInput::new(a, command), new(b), false),
+        (StepInput::ANY, new(b), true),
+        (StepInput::new(a, a), none, true),
+        (StepInput::new(a, none), old(b), true),
+        (StepInput::new(a, command), old(command), true),
+        (StepInput::new(a, a), b, false),
+    ] {
+        let entry = JournalEntry::new("pay", Step, EntryState::Succeeded, Bytes::new());
+        let started = StartedStep { name: "pay".into(), input: recorded, reads_key: true };
+        for entry in [entry.with_fingerprint(recorded), started.entry()] {
+            let answer =
+                Replay::new(vec![entry], true).call(Call::Step { name: "pay".into(), input });
+            assert_eq!(!matches!(answer, Answer::Halt(_)), returns, "{input:?} {recorded:?}");
+        }
     }
-    let mut older = recorded(&[("pay", Step), ("pay#2", Step)]);
-    assert!(matches!(older.call(pay(b"b")), Answer::Return(_)) && older.take_warnings().is_empty());
+}
+
+#[test]
+fn code_that_skips_a_started_step_diverges() {
+    let started = StartedStep { name: "pay".into(), input: Fingerprint::NONE, reads_key: true };
+    let replay = || Replay::new(vec![started.entry()], true);
+    let sleep = Call::Sleep { name: "pause".into(), ms: 1 };
+    let exits = [step("charge"), sleep].map(|call| halt(replay().call(call)));
+    for exit in exits.into_iter().chain([replay().finish(HandlerExit::success(Bytes::new()))]) {
+        assert_eq!(exit.suspension, Some(Suspension::Diverged));
+        assert!(exit.error.contains("the started step `pay`"), "{exit:?}");
+    }
+}
+
+#[test]
+fn divergence_first_names_the_entries_of_the_changed_kind() {
+    let journal = [("a", Timer), ("b", Timer), ("c", Timer), ("reserve", Step)];
+    let error = halt(recorded(&journal).call(step("hold"))).error;
+    let named = "step `reserve`, the recorded timer `a`, the recorded timer `b` and 1 more;";
+    assert!(error.contains(named), "{error}");
+}
+
+#[test]
+fn result_shares_a_write_with_the_next_start_and_then_obeys_a_yield() {
+    let (mut replay, answer) = after_step(true);
+    assert!(matches!(answer, Answer::Return(_)));
+    assert_eq!(start(&mut replay, "b"), ["a", "#started"]);
+    let exit = halt(replay.written(Ok(Committed { should_yield: true, ..Committed::default() })));
+    assert_eq!(exit.again_after, Some(Duration::ZERO));
+}
+
+#[test]
+fn held_result_is_written_before_another_call_and_before_a_halt() {
+    let sleep = Call::Sleep { name: "pause".into(), ms: 1 };
+    for (call, halts) in [(sleep, false), (step(""), true), (Call::Refuse("no".into()), true)] {
+        let (mut replay, _) = after_step(true);
+        assert_eq!(names(replay.call(call)), ["a"]);
+        assert_eq!(matches!(replay.written(Ok(Committed::default())), Answer::Halt(_)), halts);
+    }
+}
+
+#[test]
+fn nothing_is_held_below_level_5() {
+    let (mut replay, answer) = after_step(false);
+    assert_eq!(names(answer), ["a"]);
+    replay.written(Ok(Committed::default()));
+    assert_eq!(names(replay.call(Call::Changed("tax".into()))), ["tax#changed"]);
+}
+
+#[test]
+fn ended_iteration_drops_only_its_own_guards() {
+    let mut replay = recorded(&[]);
+    replay.call(Call::Changed("outer".into()));
+    replay.call(Call::Loop { name: "month".into(), input: StepInput::ANY });
+    replay.call(Call::Changed("inner".into()));
+    assert_eq!(names(replay.call(Call::Next(Bytes::new()))), ["outer#changed", "month/2"]);
+}
+
+#[test]
+fn guards_leave_room_for_a_full_map() {
+    let mut replay = recorded(&[]);
+    replay.call(Call::Changed("tax".into()));
+    let tasks = vec![ChildCall::new(Bytes::new(), "a".into(), Bytes::new()); 1_000];
+    assert_eq!(names(replay.call(Call::Map { name: "all".into(), tasks })), ["tax#changed", "all"]);
+    assert_eq!(names(replay.written(Ok(Committed::default()))).len(), 1_000);
 }
 
 #[test]

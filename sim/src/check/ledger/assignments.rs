@@ -60,6 +60,8 @@ impl Ledger {
             // Checked by S118 below.
             journal: _,
             key_run: _,
+            // S119 would miss the row of a write that the cluster cannot take.
+            accepts_held_entries: _,
             stores_error_class,
             follows_unknown_outcome,
             at_most_once,

@@ -307,15 +307,23 @@ impl Ledger {
         attempt.writes = *sequence;
         let run = attempt.serial;
         self.journal(run).written_at = Some(self.at);
-        if self.track_started_step(run, changes, *token) {
-            return Ok(LedgerEvent::Nothing);
+        let (entries, next_step) = match changes.entries.split_last() {
+            Some((last, others)) if last.name.starts_with("#started") => (others, Some(last)),
+            _ => (&changes.entries[..], None),
+        };
+        self.end_started_step(run, entries, *token);
+        if let Some(step) = next_step {
+            self.journal(run).started = Some(step.clone());
+            if entries.is_empty() {
+                return Ok(LedgerEvent::Nothing);
+            }
         }
         if let Some(scope) = &changes.forget {
             let pending = self.journal(run).pending().find(|it| is_inside(&it.name, scope));
             hold!("S122", pending.is_none(), "token {token} forgets {pending:?}");
             self.forget(run, scope, Some(*token));
         }
-        for entry in &changes.entries {
+        for entry in entries {
             let known = self.records[&run].recorded(&entry.name);
             let is_new = known.is_none_or(|it| it.state == EntryState::Reset);
             hold!("S119", is_new, "token {token} writes {entry:?} over {known:?}");

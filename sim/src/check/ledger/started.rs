@@ -1,27 +1,16 @@
 //! Models the step that has started but not succeeded (P19.11). S118 finds it in each assignment.
 
 use dtask_core::id::Token;
-use dtask_core::spec::durable::{EntryKind, EntryState, JournalChanges};
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry};
 use dtask_core::state::JournalAction;
 
 use super::Ledger;
 use super::journals::is_inside;
 
 impl Ledger {
-    /// Applies a write to the run's started step. Returns true if the write does nothing else.
-    pub(super) fn track_started_step(
-        &mut self,
-        run: u64,
-        changes: &JournalChanges,
-        token: Token,
-    ) -> bool {
-        let (journal, Some(new)) = (self.journal(run), changes.entries.first()) else {
-            return false;
-        };
-        if new.name.starts_with("#started") {
-            journal.started = Some(new.clone());
-            return true;
-        }
+    /// Applies the entries of a write, except a new start, to the run's started step.
+    pub(super) fn end_started_step(&mut self, run: u64, entries: &[JournalEntry], token: Token) {
+        let (journal, Some(new)) = (self.journal(run), entries.first()) else { return };
         let has_used_key = journal.started.as_ref().is_some_and(|started| {
             *started.name == *"#started" && started.value == new.name.as_bytes()
         });
@@ -36,7 +25,6 @@ impl Ledger {
             let has_failed = *new.name == *step && new.state == EntryState::Failed;
             !(was_reset || has_failed || is_inside(&new.name, &step))
         });
-        false
     }
 
     /// Expects the row of the run's started step, if it has one.

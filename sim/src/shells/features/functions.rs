@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::rng::{Rng, mix};
-use dtask_core::spec::durable::{EntryState, Fingerprint, Suspension, WriteResult};
+use dtask_core::spec::durable::{EntryState, StepInput, Suspension, WriteResult};
 use dtask_core::worker::durable::{Answer, Call, ChildCall, Replay};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 use dtask_proto::v1;
@@ -147,7 +147,7 @@ impl Runner for FunctionRunner {
         let attempt = Attempt {
             script: self.0.clone(),
             assignment: (*assignment).clone(),
-            replay: Replay::new(journal),
+            replay: Replay::new(journal, assignment.accepts_held_entries),
             log: events.log().clone(),
             answers,
         };
@@ -200,7 +200,7 @@ impl Attempt {
             let name = name_of(index).into();
             let mut answer = self
                 .call(match op {
-                    Op::Step => Call::Step { name, input: Fingerprint::NONE },
+                    Op::Step => Call::Step { name, input: StepInput::ANY },
                     Op::Sleep => Call::Sleep { name, ms: sum % 1_000 },
                     Op::Event => Call::Event { name, timeout_ms: None },
                     Op::Child => Call::Child { name, task: child_call(CHILD, sum) },

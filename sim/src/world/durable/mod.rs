@@ -11,7 +11,9 @@ use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::id::Token;
 use dtask_core::rng::Rng;
-use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, Suspension, WriteResult};
+use dtask_core::spec::durable::{
+    EntryKind, EntryState, Fingerprint, JournalEntry, Suspension, WriteResult,
+};
 use dtask_core::worker::durable::{Answer, Call, Replay};
 use dtask_core::worker::{HandlerExit, Input};
 
@@ -51,8 +53,14 @@ struct Function {
     answers: Vec<Answer>,
     /// The answer to its latest write has asked it to end.
     should_yield: bool,
-    /// Its write in flight records the start of a step, which is too late to yield.
+    /// Its write in flight records the start of a step and no result, so it must not yield.
     is_starting: bool,
+    /// It holds results back and records every start, as the Rust SDK does.
+    holds_results: bool,
+    /// It has passed a guard since it last started a step.
+    holds_guard: bool,
+    /// Its write in flight answers no call.
+    is_flushing: bool,
 }
 
 impl Functions {
@@ -94,8 +102,9 @@ fn s118_identities_are_true(function: &Function, run: &LedgerRecord, answer: &An
         }
         Answer::RunStep(name) => {
             let kept = run.recorded(&format!("{name}#key")).filter(|kept| {
-                let call = function.next_call();
-                matches!(call, Ok(Call::Step { input, .. }) if input == kept.identity.fingerprint)
+                let Ok(Call::Step { input, .. }) = function.next_call() else { return false };
+                let both = [input.fingerprint(), kept.identity.fingerprint];
+                both[0] == both[1] || both.contains(&Fingerprint::NONE)
             });
             let kept = kept.map(|it| it.value.clone());
             let found = replay.kept_key_run().map(|it| Bytes::from(it.to_string()));
@@ -110,7 +119,7 @@ impl World {
     /// Prepares the function of an attempt, if that is durable.
     pub(super) fn start_function(
         &mut self,
-        Assignment { token, task_id, payload, journal, .. }: &Assignment,
+        Assignment { token, task_id, payload, journal, accepts_held_entries, .. }: &Assignment,
     ) {
         let (Some(journal), Some(attempt)) = (journal, self.chain.ledger().attempt(*token)) else {
             return;
@@ -121,7 +130,9 @@ impl World {
             self.probes.hit(Probe::ChildReset);
         }
         // With an empty journal, any code is right, and the run would diverge after the rollback.
-        let has_entries = journal.iter().any(|entry| entry.kind != EntryKind::Change);
+        let has_entries = journal
+            .iter()
+            .any(|it| it.kind != EntryKind::Change || it.name.starts_with("#started"));
         let code = if has_entries && !self.healed && functions.rng.chance(1, 12) {
             Code::Broken
         } else if self.at < functions.deployed_at {
@@ -131,8 +142,8 @@ impl World {
             Code::New
         };
         let payload = functions.payloads.entry(origin).or_insert_with(|| payload.clone());
-        let (program, replay) =
-            (Program::of(task_id, payload, code, self.config.names), Replay::new(journal.clone()));
+        let program = Program::of(task_id, payload, code, self.config.names);
+        let replay = Replay::new(journal.clone(), *accepts_held_entries);
         functions.running.insert(
             *token,
             Function {
@@ -142,6 +153,9 @@ impl World {
                 answers: Vec::new(),
                 should_yield: false,
                 is_starting: false,
+                holds_results: functions.rng.chance(1, 2),
+                holds_guard: false,
+                is_flushing: false,
             },
         );
     }
@@ -162,6 +176,15 @@ impl World {
     ) -> Verdict {
         loop {
             let Some(function) = self.functions.running.get_mut(&token) else { return Ok(()) };
+            // A held result is written when the function ends, or waits for something else.
+            if given.is_none()
+                && (function.next_call().is_err() || self.functions.rng.chance(1, 8))
+                && let Some(changes) = function.replay.flush()
+            {
+                function.is_flushing = true;
+                self.handler_input(who, Input::Write { token, changes });
+                return Ok(());
+            }
             let answer = match given.take().ok_or_else(|| function.next_call()) {
                 Ok(answer) => answer,
                 Err(Ok(call)) => {
@@ -177,12 +200,6 @@ impl World {
             let is_broken = function.program.code == Code::Broken;
             let acts = matches!(answer, Answer::RunStep(_) | Answer::Write(_));
             hold!("S118", !(is_broken && acts), "the changed code of {token} is told {answer:?}");
-            let warnings = function.replay.take_warnings();
-            hold!(
-                "S118",
-                warnings.is_empty(),
-                "the calls of {token} get the warnings {warnings:?}"
-            );
             let starts = matches!(answer, Answer::RunStep(_))
                 || matches!(&answer, Answer::Write(it) if it.entries.iter().any(|it| it.kind == EntryKind::Child));
             hold!(
@@ -215,10 +232,14 @@ impl World {
                 }
                 Answer::RunStep(_) => {
                     // A worker records the start only of a step that may use its idempotency key.
-                    let reads_key = pick(&mut self.functions.rng, &[None, Some(false), Some(true)]);
-                    if let Some(changes) = reads_key.and_then(|it| function.replay.record_start(it))
+                    let must = std::mem::take(&mut function.holds_guard) || function.holds_results;
+                    if (must || self.functions.rng.chance(2, 3))
+                        && let Some(changes) = function.replay.record_start()
                     {
-                        function.is_starting = true;
+                        function.is_starting = changes.entries[0].kind == EntryKind::Change;
+                        if changes.entries.len() > 1 {
+                            self.probes.hit(Probe::StartFollowedHeldEntry);
+                        }
                         self.handler_input(who, Input::Write { token, changes });
                         return Ok(());
                     }
@@ -226,11 +247,13 @@ impl World {
                     self.schedule_stage(who, token, STEP);
                     return Ok(());
                 }
+                Answer::Nothing if std::mem::take(&mut function.is_flushing) => continue,
+                Answer::Changed(true) => function.holds_guard = true,
                 Answer::Changed(false) if !is_broken => self.probes.hit(Probe::OldBranchKept),
                 Answer::Return(_)
                 | Answer::Iterate { .. }
                 | Answer::Changed(_)
-                | Answer::Left
+                | Answer::Nothing
                 | Answer::Started(_)
                 | Answer::ReturnAll(_) => {}
             }
@@ -262,7 +285,10 @@ impl World {
             return self.end_handler(who, token, HandlerExit::failure(error, true));
         }
         let function = self.functions.running.get_mut(&token);
-        let answer = function.map(|it| it.replay.call(Call::EndStep { failed, value }));
+        let answer = function.map(|it| match it.holds_results && !failed {
+            true => it.replay.call(Call::HoldResult(value)),
+            false => it.replay.call(Call::EndStep { failed, value }),
+        });
         self.run_function(who, token, answer);
     }
 

@@ -171,7 +171,7 @@ impl Oracle<'_> {
                 self.undos.remove(self.undos.iter().rposition(|(it, _)| *event_of(it) == *call)?);
                 Answer::Return(entry)
             }
-            Call::RetryStep { .. } => return None,
+            Call::RetryStep { .. } | Call::HoldResult(_) | Call::Refuse(_) => return None,
             Call::Step { name, .. } => {
                 self.step = self.full_name(name)?;
                 Answer::RunStep(self.step.as_str().into())
@@ -216,7 +216,7 @@ impl Oracle<'_> {
                     result,
                 ))
             }
-            Call::Leave => self.scopes.pop().map(|_| Answer::Left)?,
+            Call::Leave => self.scopes.pop().map(|_| Answer::Nothing)?,
         })
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use dtask_core::namespace;
 use dtask_core::rng::{Rng, mix};
 use dtask_core::spec::durable::child;
-use dtask_core::spec::durable::{EntryKind, EntryState, Fingerprint, JournalEntry};
+use dtask_core::spec::durable::{EntryKind, EntryState, Fingerprint, JournalEntry, StepInput};
 use dtask_core::spec::{
     Backoff, Conditions, NewTask, Profile, RetryPolicy, Schedule, TaskMetadata, TraceContext,
     WorkerRequirements,
@@ -295,8 +295,9 @@ fn fold(sum: u64, entry: &JournalEntry) -> Result<u64, Stop> {
 }
 
 /// Half of the calls have a fingerprint.
-const fn input_of(sum: u64) -> Fingerprint {
-    Fingerprint::from_bits(if sum & 2 == 0 { sum >> 32 | 1 } else { 0 })
+const fn input_of(sum: u64) -> StepInput {
+    let input = Fingerprint::from_bits(if sum & 2 == 0 { sum >> 32 | 1 } else { 0 });
+    StepInput::new(input, Fingerprint::NONE)
 }
 
 fn encode(sum: u64) -> Bytes {

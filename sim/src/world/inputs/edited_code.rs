@@ -2,7 +2,9 @@
 //! changed code matches no entry at all, so it could not get another call's result.
 
 use dtask_core::rng::Rng;
-use dtask_core::spec::durable::{EntryKind, EntryState, Fingerprint, JournalEntry, StartedStep};
+use dtask_core::spec::durable::{
+    EntryKind, EntryState, Fingerprint, JournalEntry, StartedStep, StepInput,
+};
 use dtask_core::worker::durable::{Answer, Call, Replay};
 
 use crate::check::{Verdict, hold};
@@ -14,18 +16,13 @@ type Step = (&'static str, u64);
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     /// The step gets the result of the old step at this position.
-    Returns {
-        position: u8,
-        warns: bool,
-    },
-    Runs {
-        warns: bool,
-    },
+    Returns(u8),
+    Runs,
     Diverges,
 }
 
-/// A step gets a result or an idempotency key from another input only with a warning, and only if
-/// its name is used once. A new step runs only after all recorded ones.
+/// No step gets the result or the idempotency key of another input, and a new step runs only after
+/// all recorded and started ones.
 pub(super) fn s118_edits_are_noticed(rng: &mut Rng) -> Verdict {
     let draw = |rng: &mut Rng| (pick(rng, &["a", "a", "b", "c"]), 1 + rng.below(3));
     let old = Vec::from_iter((0..1 + rng.below(4)).map(|_| draw(rng)));
@@ -40,13 +37,12 @@ pub(super) fn s118_edits_are_noticed(rng: &mut Rng) -> Verdict {
     new.push(draw(rng));
     // The last old step may have started without ending.
     let recorded = old.len() - usize::from(rng.chance(1, 2));
-    let mut replay = Replay::new(journal(&old, recorded));
+    let mut replay = Replay::new(journal(&old, recorded), true);
     for (position, (name, input)) in new.iter().enumerate() {
-        let call = Call::Step { name: (*name).into(), input: Fingerprint::from_bits(*input) };
-        let (answer, warns) = (replay.call(call), !replay.take_warnings().is_empty());
-        let found = match answer {
-            Answer::Return(entry) => Outcome::Returns { position: entry.value[0], warns },
-            Answer::RunStep(_) => Outcome::Runs { warns },
+        let found = match replay.call(Call::Step { name: (*name).into(), input: input_of(*input) })
+        {
+            Answer::Return(entry) => Outcome::Returns(entry.value[0]),
+            Answer::RunStep(_) => Outcome::Runs,
             _ => Outcome::Diverges,
         };
         let due = expected(&old, recorded, &new[..=position]);
@@ -55,11 +51,15 @@ pub(super) fn s118_edits_are_noticed(rng: &mut Rng) -> Verdict {
             found == due,
             "step {position} of {new:?} {found:?}, not {due:?}, after {recorded} of {old:?}"
         );
-        if !matches!(found, Outcome::Returns { .. }) {
+        if !matches!(found, Outcome::Returns(_)) {
             break;
         }
     }
     Ok(())
+}
+
+const fn input_of(number: u64) -> StepInput {
+    StepInput::new(Fingerprint::from_bits(number), Fingerprint::NONE)
 }
 
 /// The full name of the last of `steps`.
@@ -74,7 +74,7 @@ fn full_name(steps: &[Step]) -> String {
 /// The journal in which the first `recorded` steps have ended, and any other has started.
 fn journal(steps: &[Step], recorded: usize) -> Vec<JournalEntry> {
     let entries = steps.iter().enumerate().map(|(position, (_, input))| {
-        let (name, input) = (full_name(&steps[..=position]), Fingerprint::from_bits(*input));
+        let (name, input) = (full_name(&steps[..=position]), input_of(*input).fingerprint());
         if position == recorded {
             return StartedStep { name: name.into(), input, reads_key: true }.entry();
         }
@@ -86,15 +86,13 @@ fn journal(steps: &[Step], recorded: usize) -> Vec<JournalEntry> {
 
 /// What becomes of the last of `calls`, if all earlier ones have returned.
 fn expected(old: &[Step], recorded: usize, calls: &[Step]) -> Outcome {
-    let name = calls[calls.len() - 1].0;
-    let namesakes = Vec::from_iter((0..old.len()).filter(|it| old[*it].0 == name));
-    let inputs = Vec::from_iter(calls.iter().filter(|it| it.0 == name).map(|it| it.1));
-    let differs = namesakes.iter().zip(&inputs).any(|(it, input)| old[*it].1 != *input);
-    let is_repeated = inputs.len() > 1 || namesakes.get(1).is_some_and(|it| *it < recorded);
-    match namesakes.get(inputs.len() - 1) {
-        _ if differs && is_repeated => Outcome::Diverges,
-        Some(&own) if own < recorded => Outcome::Returns { position: own as u8, warns: differs },
-        _ if calls.len() <= recorded => Outcome::Diverges,
-        own => Outcome::Runs { warns: differs || own.is_none() && recorded < old.len() },
+    let (name, input) = calls[calls.len() - 1];
+    let earlier_uses = calls.iter().filter(|it| it.0 == name).count() - 1;
+    match (0..old.len()).filter(|it| old[*it].0 == name).nth(earlier_uses) {
+        Some(own) if old[own].1 != input => Outcome::Diverges,
+        Some(own) if own < recorded => Outcome::Returns(own as u8),
+        Some(_) if calls.len() == old.len() => Outcome::Runs,
+        None if calls.len() > old.len() => Outcome::Runs,
+        _ => Outcome::Diverges,
     }
 }

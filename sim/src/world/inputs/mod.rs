@@ -6,6 +6,7 @@ mod calendars;
 mod cases;
 mod cron;
 mod edited_code;
+mod guards;
 mod misfires;
 mod subjects;
 
@@ -13,7 +14,7 @@ use dtask_core::rng::Rng;
 
 use crate::check::Verdict;
 
-/// Checks S15, S65, S80 and S118 on the input that `seed` draws.
+/// Checks S15, S65, S80, S118 and S136 on the input that `seed` draws.
 pub(super) fn run(seed: u64) -> Verdict {
     let rng = &mut Rng::new(seed).fork("inputs");
     cases::s65_cases_are_accepted_or_refused(rng)?;
@@ -23,5 +24,6 @@ pub(super) fn run(seed: u64) -> Verdict {
     }
     archives::s80_released_directory_opens(rng)?;
     (0..4).try_for_each(|_| calendars::s65_ranges_mean_their_days(rng))?;
-    (0..64).try_for_each(|_| edited_code::s118_edits_are_noticed(rng))
+    (0..64).try_for_each(|_| edited_code::s118_edits_are_noticed(rng))?;
+    (0..32).try_for_each(|_| guards::s136_journal_follows_one_branch(rng))
 }

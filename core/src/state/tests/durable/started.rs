@@ -1,7 +1,7 @@
 //! Tests of the step that has started but not succeeded.
 
 use super::*;
-use crate::member::LEVEL_4;
+use crate::member::{LEVEL_4, LEVEL_5};
 use crate::spec::durable::{Fingerprint, KeptKey, StartedStep};
 use crate::state::{CopyError, RepeatedWork};
 
@@ -27,6 +27,22 @@ fn start_of_a_step_that_succeeds_leaves_no_trace() {
     assert_eq!(run.journal(), [result("pay", Step, "7")]);
     run.fail();
     assert_eq!(run.rig.state.journal_changes_after(0).count(), 1);
+}
+
+#[test]
+fn write_can_end_with_the_next_start_from_level_5() {
+    for (level, left) in [(LEVEL_4, 3), (LEVEL_5, 2)] {
+        let run = Run::new();
+        let mut run = Run { rig: run.rig.at_level(level), ..run };
+        run.add(started("pay"));
+        assert_eq!(
+            run.change(None, vec![result("pay", Step, "7"), started("ship")]),
+            Applied::Done
+        );
+        assert!(run.journal().contains(&started("ship")));
+        run.add(result("ship", Step, "8"));
+        assert_eq!(run.journal().len(), left, "at level {level}");
+    }
 }
 
 #[test]
