@@ -35,7 +35,7 @@ export function isInstance<Type extends Class>(value: unknown, type: Type): valu
 }
 
 /** The class of a value, followed by its base classes. */
-export function classesOf(value: unknown): Class[] {
+function classesOf(value: unknown): Class[] {
   const classes: unknown[] = [];
   for (let at = value; typeof at === 'object' && at !== null && classes.length < DEPTH_MAX;) {
     at = Object.getPrototypeOf(at);

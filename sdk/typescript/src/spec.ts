@@ -23,9 +23,6 @@ const NEUTRAL: Record<string, string> = {
   from: '"start"',
   maxRuns: '1',
 };
-/** The overlap policies that act on a later task with the same concurrency key. */
-const REPLACES = /^(buffer[-_](one|latest)|(cancel|terminate)[-_]running)$/;
-const DEBOUNCES = /^buffer[-_]latest$/;
 
 /** Converts the values of a kind. The encoder checks those of the other kinds. */
 const CONVERT: Record<string, (value: any) => unknown> = {
@@ -71,9 +68,8 @@ export function specOf(type: string, payload: Buffer, policies: Policies, when?:
   // The encoder would replace it, and different keys would become equal.
   if (policies.unique?.isWellFormed?.() === false)
     throw new TypeError(`task ${type}: unique has half of a surrogate pair; pass well-formed text`);
-  const { unique, key, overlap } = policies;
-  if (unique && (key === unique ? REPLACES : DEBOUNCES).test(overlap ?? '')) {
-    const effect = `unique keeps the first input, so overlap ${overlap} would not see a later one`;
+  if (policies.unique && /^buffer[-_]latest$/.test(policies.overlap ?? '')) {
+    const effect = 'unique keeps the first input, but overlap buffer_latest asks for the last';
     throw new TypeError(`task ${type}: ${effect}; pass only one of them`);
   }
   const spec: Draft<TaskSpec> = { type, payload };

@@ -12,8 +12,3 @@ export function isFirst(code: string, key: string): boolean {
   warned.add(entry);
   return true;
 }
-
-/** Emits a warning, unless an earlier one had the same code and key. The key is usually a task type. */
-export function warnOnce(code: string, key: string, message: string): void {
-  if (isFirst(code, key)) process.emitWarning(message, { code });
-}

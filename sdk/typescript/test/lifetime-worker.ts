@@ -4,7 +4,7 @@ import { exec, execSync, spawn, spawnSync, type ChildProcess } from 'node:child_
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Worker as Thread } from 'node:worker_threads';
+import { SHARE_ENV, Worker as Thread } from 'node:worker_threads';
 import { Again, Worker, shared, task, type Context } from 'dtask';
 
 /** Appends to a file until its folder is removed. */
@@ -40,6 +40,14 @@ const handlers: Record<string, (file: string, context: Context) => unknown> = {
   'shared-before-thread': (file, context) => (shared(() => start(file)), thread(''), stopped(context)),
   'shared-thread-orphan': (file, context) =>
     shared(() => leaveBehind(file)).then(() => (thread(''), stopped(context))),
+  async 'shared-thread-SHARE_ENV'(file, context) {
+    const code = `require('child_process').exec('sleep 1; ${loop(file)}');
+      require('worker_threads').parentPort.postMessage('')`;
+    const started = shared(() => new Thread(code, { eval: true, env: SHARE_ENV }));
+    await once(started, 'message');
+    thread('');
+    await stopped(context);
+  },
   unref: (file, context) => (start(file).unref(), stopped(context)),
   'unref-thread-subprocess': (file, context) => (
     thread(`require('child_process').exec('${loop(file)}')`).unref(),

@@ -43,6 +43,7 @@ const workers = {
   main: startWorker('main'),
   bundled: startWorker('bundled', bundle),
   bare: startWorker('bare'),
+  environment: startWorker('environment'),
   late: startWorker('late'),
   freed: startWorker('freed'),
   stuck: startWorker('stuck'),
@@ -107,6 +108,13 @@ describe('lifetimes', { concurrency: true }, () => {
       await until(() => statSync(file).size > size + 4);
     });
   }
+
+  // Another test's thread could take the marker that the helper has got, so this test has its own worker.
+  test('the helper of a shared thread with SHARE_ENV outlasts an attempt that starts a thread', async () => {
+    const file = await cancelled('shared-thread-SHARE_ENV', 'environment');
+    const { size } = statSync(file);
+    await until(() => statSync(file).size > size + 4);
+  });
 
   for (const type of [
     'variable',

@@ -91,6 +91,9 @@ const tasks = [
   task('insistent', (plan: Plan, { attempt }) =>
     attempt === 1 && existsSync(plan.file) ? Promise.reject(new Error()) : work(plan),
   ),
+  task('branch', async (plan: Plan, { attempt }) =>
+    attempt > 1 ? work(plan) : Promise.all([work(plan), Promise.reject(new Error())]),
+  ),
   task('impatient', work),
   task('deaf', work),
   task('bystander', async ({ file, duration }: Plan, { attempt, signal }) => {

@@ -140,6 +140,13 @@ describe('earlier work', { concurrency: true }, () => {
     assert.deepEqual([await outcomesOf(job.id), worker.exits.length], [['failed', 'succeeded'], 1]);
   });
 
+  test('a branch of Promise.all that never ends costs its process', async (t) => {
+    const worker = supervise(t);
+    const job = await worker.submit('branch', ENDLESS, { retries: 1 });
+    assert.deepEqual([await job.result(), job.events()], ['done', 'start start end']);
+    assert.deepEqual([await outcomesOf(job.id), worker.exits], [['failed', 'succeeded'], [70]]);
+  });
+
   test('at-most-once tasks finish before the process exits, and the others are requeued', async (t) => {
     const worker = supervise(t);
     const declared = await worker.submit('once', 20_000);

@@ -8,7 +8,6 @@ import * as sdk from 'dtask';
 import { Again, Client, Fail, Retry, Worker, durable, task, type TaskFailed, type TaskOptions } from 'dtask';
 import { attempt, startScheduler } from 'dtask/testing';
 import { dtask } from './kit.js';
-import { warningsOf } from './warnings.js';
 
 const require = createRequire(import.meta.url);
 const dist = dirname(require.resolve('dtask'));
@@ -115,16 +114,13 @@ after(() => worker.stop().then(scheduler.stop));
 
 for (const [name, wrap] of Object.entries(GROUPS)) {
   test(`every rule applies to an error in ${name}`, async () => {
-    const warnings = await warningsOf(async () => {
-      for (const [rule, [make, rules, ...expected]] of Object.entries(RULES)) {
-        const { action, errorClass, error, againAfter } = await tried(() => wrap(make()), rules);
-        assert.deepEqual(
-          [rule, action, errorClass, error],
-          [rule, expected[0], expected[1], againAfter ? '' : 'leaf'],
-        );
-      }
-    });
-    assert.deepEqual(warnings, []);
+    for (const [rule, [make, rules, ...expected]] of Object.entries(RULES)) {
+      const { action, errorClass, error, againAfter } = await tried(() => wrap(make()), rules);
+      assert.deepEqual(
+        [rule, action, errorClass, error],
+        [rule, expected[0], expected[1], againAfter ? '' : 'leaf'],
+      );
+    }
   });
 
   test(`every rule of a durable function applies to an error in ${name}`, async () => {
@@ -142,13 +138,10 @@ for (const [name, wrap] of Object.entries(GROUPS)) {
 }
 
 for (const [name, wrap] of Object.entries(WRAPPERS)) {
-  test(`a rule that is hidden by ${name} gives a warning`, async () => {
-    for (const [rule, [make, rules, hidden]] of Object.entries(RULES)) {
+  test(`no rule applies to an error in ${name}`, async () => {
+    for (const [rule, [make, rules]] of Object.entries(RULES)) {
       const { action } = await tried(() => new Error('outer'), rules);
-      const warnings = await warningsOf(async () =>
-        assert.equal((await tried(() => wrap(make()), rules)).action, action),
-      );
-      assert.equal(warnings.length, action === hidden ? 0 : 1, rule);
+      assert.equal((await tried(() => wrap(make()), rules)).action, action, rule);
     }
   });
 }
@@ -167,12 +160,9 @@ test('the strongest member of a group decides, unless a rule names the group', a
   for (const [error, action, rules] of cases) assert.equal((await tried(() => error, rules)).action, action);
 });
 
-test('another class with the same name matches no rule, and gives a warning', async () => {
+test('another class with the same name matches no rule', async () => {
   for (const Twin of Object.values({ Fail: class extends Error {}, Declined: class extends Error {} })) {
-    const warnings = await warningsOf(async () =>
-      assert.equal((await tried(() => new Twin(), { noRetryOn: [Declined] })).action, 'retry'),
-    );
-    assert.match(warnings.join(), /installed twice/);
+    assert.equal((await tried(() => new Twin(), { noRetryOn: [Declined] })).action, 'retry');
   }
   assert.ok(new copy.TimedOut() instanceof Fail && !(new copy.Fail() instanceof sdk.TimedOut));
 });

@@ -105,8 +105,10 @@ test('a unique key that would defeat a debounce is refused', async () => {
   await assert.rejects(client.submit(declared, undefined, debounce), /keeps the first input/);
   assert.equal((await client.submit('index', 1, debounce)).created, true);
   const replacing = { key: 'doc', in: '1h', overlap: 'buffer_one' } as const;
-  await assert.rejects(client.submit('index', 1, { ...replacing, unique: 'doc' }), /keeps the first input/);
-  assert.equal((await client.submit('index', 1, { ...replacing, unique: 'doc:7' })).created, true);
+  for (const unique of ['doc', 'doc:7'])
+    assert.equal((await client.submit('index', 1, { ...replacing, unique })).created, true);
+  const cancelling = { ...replacing, unique: 'doc', overlap: 'cancel_running' } as const;
+  await assert.rejects(client.submit('index', 1, cancelling), { reason: 'FIELD_INVALID' });
 });
 
 test("a handler's submit is refused if its own task would absorb it", async () => {

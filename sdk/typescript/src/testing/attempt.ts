@@ -190,8 +190,6 @@ export async function runAssignment(
   const { signal, store = task.client && callsOf(task.client).blobs.store } = options;
   const blobs = new Blobs(store, 'client');
   const tried = new Attempt(assignment, 0, 0, 0);
-  // `check` replays the runs of a real cluster, so it must not be stricter than their worker.
-  tried.notes.isStrict = !writes;
   const done = new AbortController();
   const late = new Promise<never>((_, reject) => {
     const stop = async (halt: Halt) => {

@@ -85,11 +85,6 @@ export class Attempt {
     else abort();
   }
 
-  /** After a failure, stops the calls that have got the signal, such as the rest of a `Promise.all`. */
-  abortLeftovers(): void {
-    if (this.#abort) this.abort('unhandled error');
-  }
-
   /** A controller for one try of a step. Its signal is also aborted with the attempt's. */
   newStepAbort(): AbortController {
     const abort = new AbortController();

@@ -1,14 +1,15 @@
-// Attributes console output, unhandled errors, exits, subprocesses and threads to the attempt that caused them.
+// Attributes console output, unhandled errors, exits and background work to the attempt that caused them.
 //
 // AsyncLocalStorage follows a handler through its promises, timers and callbacks. Node's functions are
 // wrapped only while a `Capture` is open. Code outside an attempt is not affected.
-import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
+import { AsyncLocalStorage, AsyncResource, createHook } from 'node:async_hooks';
 import { ChildProcess } from 'node:child_process';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptions } from 'node:util';
 import type { Worker as Thread } from 'node:worker_threads';
 import type { Attempt } from './attempt.js';
 import { MARKER, nextThreadMarker, type Children } from './children.js';
+import { answered, type Leftovers, type Resource } from './leftovers.js';
 
 /** The other methods of the console, such as `table` and `trace`, call these. */
 const METHODS = ['log', 'info', 'debug', 'warn', 'error', 'dir'] as const;
@@ -31,11 +32,14 @@ export interface Owner {
   readonly capture: Capture;
   readonly attempt: Attempt;
   readonly children: Children;
+  readonly leftovers: Leftovers;
   /** The number of tasks whose end the attempt is waiting for. */
   awaitedTasks: number;
   /** The error of the latest `process.exit` after the handler's end. It only keeps that call from returning. */
   exit: Error | undefined;
   print(text: string): void;
+  /** Receives the branches of a `Promise.all` that has been rejected. */
+  abandoned(branches: Promise<unknown>[]): void;
   /** Handles a call of `process.exit`. Returns the error to throw from that call. */
   exited(code: unknown): Error;
   unhandled(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void;
@@ -76,8 +80,7 @@ export class Capture {
     this.#root = new AsyncResource('DTaskWorker');
     if (!this.console && !this.errors) return;
     if (this.console) install(hookConsole);
-    if (this.errors) install(hookErrors);
-    if (this.errors) install(hookProcess);
+    if (this.errors) [hookErrors, hookProcess, hookLeftovers].forEach(install);
     opened.add(this);
   }
 
@@ -97,9 +100,10 @@ export class Capture {
   }
 }
 
-/** The attempt that the caller belongs to. */
-export function currentOwner(): Owner | undefined {
-  return owners.getStore();
+/** The attempt that the caller belongs to, unless its worker has `catchUnhandled: false`. */
+function containing(): Owner | undefined {
+  const owner = owners.getStore();
+  return owner?.capture.errors && opened.has(owner.capture) ? owner : undefined;
 }
 
 /** The id of the task whose handler is calling, unless its worker captures nothing. */
@@ -119,8 +123,8 @@ export async function waitingForTask<Result>(wait: Promise<Result>): Promise<Res
 }
 
 /**
- * Calls `work` as code of no attempt, as if it ran at module level, and returns its result. The subprocesses and
- * threads that it starts, also after an `await`, keep running when the calling attempt fails or is stopped.
+ * Calls `work` as code of no attempt, as if it ran at module level, and returns its result. The work that it
+ * starts, also after an `await`, is neither stopped nor awaited when the calling attempt fails or is stopped.
  *
  * @example browser ??= shared(() => launchBrowser());
  */
@@ -147,8 +151,8 @@ function hookErrors(): (() => void)[] {
  * `unhandledRejection` listener. It therefore takes only the errors that would end the process.
  */
 function intercept(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void {
-  const owner = owners.getStore();
-  if (!owner?.capture.errors || !opened.has(owner.capture)) return;
+  const owner = containing();
+  if (!owner) return;
   if (process.listenerCount('uncaughtException') > 0 || process.hasUncaughtExceptionCaptureCallback()) return;
   process.once('uncaughtException', () => {
     if (error !== undefined && error === owner.exit) return;
@@ -177,10 +181,6 @@ function hookConsole(): (() => void)[] {
 }
 
 function hookProcess(): (() => void)[] {
-  const containing = () => {
-    const owner = owners.getStore();
-    return owner?.capture.errors && opened.has(owner.capture) ? owner : undefined;
-  };
   const exit =
     (original: Method): Method =>
     (...values) => {
@@ -208,19 +208,61 @@ function hookProcess(): (() => void)[] {
     function (options: SpawnOptions) {
       return original.call(this, marked(options, parentOf(options)));
     };
-  const started = (message: unknown) => {
+  const started = ({ worker }: { worker: Thread }) => {
     const marker = nextThreadMarker();
-    containing()?.children.addThread((message as { worker: Thread }).worker, marker);
+    containing()?.children.addThread(worker, marker);
   };
   nextThreadMarker();
-  subscribe('worker_threads', started);
   return [
     wrap(process, 'exit', exit),
     wrap(process, 'emit', emit),
     wrap(ChildProcess.prototype, 'spawn', spawn),
     wrap(syncSpawner(), 'spawn', spawnSync),
-    () => unsubscribe('worker_threads', started),
+    listen('worker_threads', started),
   ];
+}
+
+function hookLeftovers(): (() => void)[] {
+  const init = (_id: number, type: string, _trigger: number, resource: Resource) => {
+    if (type === 'Timeout' || type === 'Immediate') containing()?.leftovers.add('timer', resource);
+    else if (type === 'FSREQCALLBACK' || type === 'FSREQPROMISE')
+      containing()?.leftovers.add('file', resource);
+  };
+  // Since Node.js 24, `AsyncLocalStorage` does not slow down promises, so this hook must not either.
+  const options = { init, trackPromises: false };
+  const hook = createHook(options).enable();
+  const sent = ({ request }: { request: Resource }) => containing()?.leftovers.add('http', request);
+  const ended = ({ request }: { request: Resource }) => void answered.add(request);
+  const all = (original: Method): Method =>
+    function (values: Iterable<unknown>) {
+      const owner = this === Promise && containing();
+      if (!owner) return original.call(this, values);
+      const branches: Promise<unknown>[] = [];
+      const result = original.call(this, recording(values, branches)) as Promise<unknown>;
+      return result.catch((error: unknown) => {
+        owner.abandoned(branches);
+        throw error;
+      });
+    };
+  return [
+    () => hook.disable(),
+    listen('http.client.request.start', sent),
+    listen('undici:request:create', sent),
+    listen('undici:request:headers', ended),
+    listen('undici:request:error', ended),
+    wrap(Promise, 'all', all),
+  ];
+}
+
+/** Makes a promise of each value only once, because a query builder runs its query at each call of `then`. */
+function* recording(values: Iterable<unknown>, promises: Promise<unknown>[]): Generator<unknown> {
+  for (const value of values) yield (promises[promises.length] = Promise.resolve(value));
+}
+
+/** Subscribes to a diagnostics channel. Returns a function that undoes this. */
+function listen(channel: string, listener: (message: any) => void): () => void {
+  subscribe(channel, listener);
+  return () => unsubscribe(channel, listener);
 }
 
 /** Marks a subprocess as one of `children`. Any other must not inherit the marker of the next thread. */

@@ -8,6 +8,7 @@ import { randomBytes } from 'node:crypto';
 import type { Worker as Thread } from 'node:worker_threads';
 import { sleep } from '../timers.js';
 import {
+  birthOf,
   childrenOfThread,
   findProcesses,
   killProcesses,
@@ -28,6 +29,7 @@ let lastId = 0;
 /**
  * A thread copies `process.env` when it starts, and passes it on to its subprocesses. Call this after each start.
  * It returns the marker that the new thread has got, and sets another one for the next thread.
+ * A thread with `SHARE_ENV` sees each new marker, so only a process that is younger than a thread can be its own.
  */
 export function nextThreadMarker(): string {
   const marker = `${MARKER}=${process.env[MARKER]}`;
@@ -61,7 +63,7 @@ export class Children {
   /** The running children that are not shared. */
   readonly #running = new Set<Child>();
   /** The markers of its threads, whose subprocesses can outlast them. */
-  readonly #threadMarkers = new Map<string, Pick<Child, 'isCleanup' | 'step'>>();
+  readonly #threadMarkers = new Map<string, Pick<Child, 'isCleanup' | 'step'> & { birth: number }>();
   readonly #spared = new Set<number>();
   /** The processes that have been sent a signal. Their parent, by which they were found, may be gone. */
   readonly #signalled = new Set<number>();
@@ -92,8 +94,9 @@ export class Children {
   }
 
   addThread(handle: Thread, marker: string): void {
-    this.#threadMarkers.set(marker, { isCleanup: this.#parent.isStopping(), step: this.step });
     const thread = { handle, name: `thread ${handle.threadId}`, kernelId: newestThread() };
+    const birth = birthOf(thread.kernelId);
+    this.#threadMarkers.set(marker, { isCleanup: this.#parent.isStopping(), step: this.step, birth });
     this.#add(thread, () => this.#threadMarkers.delete(marker));
   }
 
@@ -144,6 +147,7 @@ export class Children {
     return {
       session: sessionOf(process.pid),
       markers: [...own, ...threads.map(([marker]) => marker)],
+      births: new Map(threads.map(([marker, { birth }]) => [marker, birth])),
       roots: [
         ...pidsOf(children),
         ...children.flatMap((it) => childrenOfThread(it.kernelId)),

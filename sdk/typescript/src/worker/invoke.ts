@@ -85,7 +85,6 @@ export async function invoke(
     const { message, details, againAfter, ...others } = describeThrown(
       error,
       isInputUnfit ? {} : task.retryRules,
-      task.type,
     );
     if (againAfter !== undefined) return { output: NOTHING, isFinal: false, againAfter };
     context.log(details);

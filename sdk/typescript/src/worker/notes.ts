@@ -2,7 +2,6 @@
 import { Fail } from '../errors.js';
 import { encode } from '../values.js';
 import type { Progress } from '../views.js';
-import { warnOnce } from '../warn.js';
 
 const SAVED_MAX = 16 << 10;
 const NOTE_MAX = 1_000;
@@ -18,8 +17,6 @@ export class Notes {
   /** The last progress that was reported in this attempt. */
   progress: Required<Progress<Buffer>> | undefined;
   #isProgressSent = false;
-  /** Set by the test kit, so that progress data that a worker would drop fails the test. */
-  isStrict = false;
 
   save(value: unknown, type: string): void {
     const data = encode(value, { type, name: 'saved' });
@@ -36,7 +33,12 @@ export class Notes {
     if (Number.isNaN(Number(percent || 0))) {
       throw new TypeError('progress: the first argument must be a percentage; pass other data as the third');
     }
-    const data = this.#progressData(value, type);
+    const data = encode(value, { type, name: 'progress' });
+    if (data.length > PROGRESS_DATA_MAX) {
+      throw new Fail(
+        `the progress data has ${data.length} bytes, but the limit is ${PROGRESS_DATA_MAX}; report less`,
+      );
+    }
     const next = {
       percent: Math.floor(Math.min(100, Math.max(0, percent || 0))),
       note: String(note ?? '').slice(0, NOTE_MAX),
@@ -46,25 +48,6 @@ export class Notes {
     this.#isProgressSent &&=
       next.percent === last?.percent && next.note === last.note && data.equals(last.data);
     this.progress = next;
-  }
-
-  /** Progress is only information, so data that cannot be sent must not fail or repeat the work. */
-  #progressData(value: unknown, type: string): Buffer {
-    try {
-      const data = encode(value, { type, name: 'progress' });
-      if (data.length <= PROGRESS_DATA_MAX) return data;
-      throw new Fail(
-        `the progress data has ${data.length} bytes, but the limit is ${PROGRESS_DATA_MAX}; report less`,
-      );
-    } catch (error) {
-      if (this.isStrict) throw error;
-      warnOnce(
-        'DTASK_PROGRESS_DROPPED',
-        type,
-        `the progress of task ${type} is sent without its data: ${(error as Error).message}`,
-      );
-      return Buffer.alloc(0);
-    }
   }
 
   /** The newest save, if it is news and may leave by now. */

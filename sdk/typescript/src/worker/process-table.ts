@@ -10,6 +10,8 @@ export interface Selection {
   session: number | undefined;
   /** Selects the processes whose environment contains one of these texts. Each entry there ends with a NUL. */
   markers: string[];
+  /** A process that has one of these markers but is older than its `birthOf` value is spared. */
+  births?: Map<string, number>;
   /** Also selects these processes. */
   roots: Iterable<number>;
   /** Leaves out these processes and their descendants. */
@@ -26,7 +28,7 @@ export function sessionOf(pid: number): number | undefined {
 }
 
 /** The ids of the selected processes that are alive. */
-export function findProcesses({ session, markers, roots, spared = [] }: Selection): number[] {
+export function findProcesses({ session, markers, births, roots, spared = [] }: Selection): number[] {
   if (session === undefined) return [];
   const parents = new Map<number, number>();
   for (const pid of readdirSync('/proc').map(Number).filter(Number.isInteger)) {
@@ -38,11 +40,13 @@ export function findProcesses({ session, markers, roots, spared = [] }: Selectio
     for (const pid of all) for (const [child, parent] of parents) if (parent === pid) all.add(child);
     return all;
   };
-  const marked = [...parents.keys()].filter((pid) => {
+  const [marked, older]: [number[], number[]] = [[], []];
+  for (const pid of parents.keys()) {
     const environment = read(pid, 'environ');
-    return markers.some((it) => environment.includes(it));
-  });
-  const excluded = withDescendants(spared);
+    const marker = markers.find((it) => environment.includes(it));
+    if (marker) (birthOf(pid) < (births?.get(marker) ?? 0) ? older : marked).push(pid);
+  }
+  const excluded = withDescendants([...spared, ...older]);
   return [...withDescendants([...roots, ...marked])].filter((pid) => parents.has(pid) && !excluded.has(pid));
 }
 
@@ -81,17 +85,28 @@ export function newestThread(): number | undefined {
   }
 }
 
+/** A number that orders processes and threads by their start. It is 0 for one that has exited. */
+export function birthOf(id: number | undefined): number {
+  const ticks = id && statusOf(id)?.started;
+  // Ids are below 2^22, and decide within one tick of the clock.
+  return ticks ? ticks * 2 ** 22 + id : 0;
+}
+
 /** The subprocesses of one of this process's threads. They pass to another thread when it exits. */
 export function childrenOfThread(id: number | undefined): number[] {
   if (id === undefined || id === process.pid) return [];
   return read(process.pid, `task/${id}/children`).split(' ').filter(Boolean).map(Number);
 }
 
-function statusOf(pid: number): { state: string; parent: number; session: number } | undefined {
+function statusOf(
+  pid: number,
+): { state: string; parent: number; session: number; started: number } | undefined {
   const text = read(pid, 'stat');
   // The command's name comes before these fields, and may contain spaces and parentheses.
-  const [state, parent, , session] = text.slice(text.lastIndexOf(')') + 2).split(' ');
-  return state ? { state, parent: Number(parent), session: Number(session) } : undefined;
+  const [state, parent, , session, ...others] = text.slice(text.lastIndexOf(')') + 2).split(' ');
+  return state
+    ? { state, parent: Number(parent), session: Number(session), started: Number(others[15]) }
+    : undefined;
 }
 
 /** Returns an empty string if the process has exited or belongs to another user. */

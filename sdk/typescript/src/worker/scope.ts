@@ -3,13 +3,14 @@
 // The attempt fails, but only after its handler and its other work have ended, because its retry must not run
 // beside them.
 import type { RetryRules } from '../task.js';
-import { setImmediate, setTimeout } from '../timers.js';
+import { nextTurn, setImmediate, setTimeout } from '../timers.js';
 import type { Attempt } from './attempt.js';
-import type { Capture, Owner } from './capture.js';
+import { shared, type Capture, type Owner } from './capture.js';
 import { Children } from './children.js';
 import { now } from './clock.js';
+import { Leftovers } from './leftovers.js';
 import { describeThrown } from './thrown.js';
-import { KILL_GRACE, STOP_GRACE } from './timings.js';
+import { KILL_GRACE, LEFTOVER_GRACE, STOP_GRACE } from './timings.js';
 import { whenUnreachable } from './unreachable.js';
 
 const ORIGINS = { unhandledRejection: 'unhandled rejection', uncaughtException: 'uncaught exception' };
@@ -25,6 +26,7 @@ export class Scope implements Owner {
   failure: Error | undefined;
   exit: Error | undefined;
   awaitedTasks = 0;
+  readonly leftovers = new Leftovers();
   #children: Children | undefined;
   /** The unsettled promises of `hold`. The references are weak, so that one that can never settle is found. */
   #held: Set<WeakRef<Promise<unknown>>> | undefined;
@@ -70,11 +72,26 @@ export class Scope implements Owner {
 
   /** Counts the scope as busy until `work` settles, even if nothing awaits it any more. Returns `work`. */
   hold<Result>(work: Promise<Result>): Promise<Result> {
-    const held = new WeakRef(work);
+    this.#hold(new WeakRef(work));
+    return work;
+  }
+
+  #hold(held: WeakRef<Promise<unknown>>): WeakRef<Promise<unknown>> {
     const release = () => this.#release(held);
     (this.#held ??= new Set()).add(held);
-    work.then(release, release);
-    return work;
+    held.deref()?.then(release, release);
+    return held;
+  }
+
+  abandoned(branches: Promise<unknown>[]): void {
+    // Outside its steps, a durable function has no effects, and its calls never settle after a halt.
+    if (!this.attempt.assignment.journal || this.#held?.size) this.leftovers.addBranches(branches);
+  }
+
+  /** How long the work that is running now may take to end, in milliseconds. */
+  get grace(): number {
+    const { branches, hasRequest } = this.leftovers;
+    return !this.isBusy && (branches.size > 0 || hasRequest) ? LEFTOVER_GRACE : STOP_GRACE;
   }
 
   #release(held: WeakRef<Promise<unknown>>): void {
@@ -90,30 +107,52 @@ export class Scope implements Owner {
   }
 
   /**
-   * Ends the subprocesses and threads, with SIGKILL once `isOverdue` is true. It then waits until the scope is no
-   * longer busy, or until `givesUp` is true. With `step`, it ends only the children of that step.
+   * Ends the subprocesses and threads, with SIGKILL within `STOP_GRACE`. It then waits for the leftovers, and until
+   * the scope is no longer busy. It stops waiting for timers and requests shortly before `deadline`, and for
+   * everything once `givesUp` is true. With `step`, it ends only the children of that step.
    */
-  async stopWork(isOverdue: () => boolean, givesUp = () => false, step?: number): Promise<void> {
+  async stopWork(deadline: () => number, givesUp = () => false, step?: number): Promise<void> {
+    const { leftovers } = this;
+    const start = now();
+    const end = (grace: number) => Math.min(start + grace, deadline()) - KILL_GRACE;
+    const isWaiting = () => {
+      for (const settled of leftovers.branches) this.#watch(this.#hold(settled));
+      leftovers.branches.clear();
+      return (
+        this.isBusy || leftovers.mayResumeBefore(end(leftovers.hasRequest ? LEFTOVER_GRACE : STOP_GRACE))
+      );
+    };
     this.#isStoppingWork = true;
+    // A request that the code has just made is sent only after some promise callbacks.
+    await nextTurn();
     this.#held?.forEach((it) => this.#watch(it));
-    for (let hasGivenUp = false; ; hasGivenUp = this.isBusy) {
+    for (let isLast = false; ; isLast = isWaiting()) {
       // This is repeated after each wait, because the work may have started others in the meantime.
-      await this.#children?.stop(isOverdue, { step });
-      if (!this.isBusy || hasGivenUp) break;
-      while (this.isBusy && !givesUp())
-        await new Promise<void>((resolve) => setTimeout((this.#onRelease = resolve), POLL_INTERVAL));
+      await this.#children?.stop(() => now() >= end(STOP_GRACE), { step });
+      if (isLast || !isWaiting()) break;
+      while (isWaiting() && !givesUp()) await shared(() => this.#pause());
     }
     this.#children?.forgetSignalled();
     this.#isStoppingWork = false;
   }
 
   /** Stops the work of a durable step that has failed or timed out. It may still be busy after the grace period. */
-  stopStep({ abort, step }: { abort?: () => void; step?: number }): Promise<void> {
-    const end = now() + STOP_GRACE;
-    const isPast = (time: number) => () => this.attempt.signal.aborted || now() >= time;
+  async stopStep({ abort, step }: { abort?: () => void; step?: number }): Promise<void> {
     this.#isStoppingWork = true;
     abort?.();
-    return this.stopWork(isPast(end - KILL_GRACE), isPast(end), step);
+    await nextTurn();
+    const end = now() + this.grace;
+    const deadline = () => (this.attempt.signal.aborted ? 0 : end);
+    return this.stopWork(deadline, () => now() >= deadline(), step);
+  }
+
+  /** Stops the work of the try of a durable step that has just thrown. */
+  stopTry(): Promise<void> {
+    return this.stopStep({ step: this.#children?.step ?? 0 });
+  }
+
+  #pause(): Promise<void> {
+    return new Promise((resolve) => setTimeout((this.#onRelease = resolve), POLL_INTERVAL));
   }
 
   /** Calls `work` as code of this attempt. */

@@ -3,8 +3,7 @@ import { inspect } from 'node:util';
 import { brandOf, isInstance } from '../classes.js';
 import { isPlainClass } from '../error-class.js';
 import type { RetryRules } from '../task.js';
-import { warnOnce } from '../warn.js';
-import { skippedRule, verdictOf } from './verdict.js';
+import { verdictOf } from './verdict.js';
 
 const FRAME = /\n +at .*:\d+:\d+\)?/g;
 /** The modules between the worker and a handler. Their stack frames would only lengthen the log. */
@@ -30,11 +29,9 @@ export interface Thrown {
   retryAfter: number | undefined;
 }
 
-/** Never throws. With a task's `type`, it warns about a retry rule that the value escapes. */
-export function describeThrown(value: unknown, rules: RetryRules = {}, type?: string): Thrown {
+/** Never throws. */
+export function describeThrown(value: unknown, rules: RetryRules = {}, _type?: string): Thrown {
   const { action, after, error } = tryTo(() => verdictOf(value, rules)) ?? { error: value };
-  const skipped = type && tryTo(() => skippedRule(value, rules));
-  if (skipped) warnOnce('DTASK_RULE_SKIPPED', type, `task ${type}: ${skipped}`);
   const own = isError(error) ? tryTo(() => String(error.message || error.name)) : undefined;
   const message = own ?? print(error) ?? 'the thrown value cannot be printed';
   const details = print(value)?.replace(FRAME, (frame) => (PLUMBING.test(frame) ? '' : frame)) ?? message;

@@ -1,6 +1,6 @@
 // Applies the retry rules to a thrown value, which may be a group of errors or wrap another error.
 import { StoreError } from '../blobs/store.js';
-import { classesOf, isInstance, type Class } from '../classes.js';
+import { isInstance, type Class } from '../classes.js';
 import { Again, ChildFailed, Fail, Retry } from '../errors.js';
 import { isInexact } from '../results.js';
 import { isOwnSuccessor } from '../submit-checks.js';
@@ -8,10 +8,6 @@ import type { RetryRules } from '../task.js';
 
 /** In a group, the earliest of these wins. */
 const ACTIONS = ['fail', 'retry after', 'retry', 'again'] as const;
-/** The properties in which errors, `SuppressedError`, `Promise.allSettled` and libraries keep another error. */
-const WRAPPED = ['cause', 'errors', 'error', 'suppressed', 'reason', 'originalError'];
-/** A getter can return a new cause each time. */
-const WRAPPED_MAX = 1_000;
 
 export interface Verdict {
   action: (typeof ACTIONS)[number];
@@ -42,31 +38,6 @@ export function verdictOf(error: unknown, rules: RetryRules, groups = new Set<un
     .map((it) => verdictOf(it, isAllowed ? { noRetryOn } : rules, groups))
     .reduce(stronger);
   return verdict.action === 'retry' && (isNamed(retryOn) || isOneOf(error, noRetryOn)) ? own : verdict;
-}
-
-/** Describes a rule that seems to be meant for a thrown value, but does not decide about it. */
-export function skippedRule(thrown: unknown, rules: RetryRules): string | undefined {
-  const { action, error } = verdictOf(thrown, rules);
-  const signals = [Fail, ChildFailed, Retry, Again];
-  if (isOneOf(error, signals)) return undefined;
-  const named = [...signals, ...(rules.retryOn ?? []), ...(rules.noRetryOn ?? [])];
-  // A group's other members have been outranked, not skipped.
-  const values = new Set([action === 'fail' ? error : thrown]);
-  const members = new Set(values);
-  for (const value of values) {
-    if (members.has(value)) for (const member of membersOf(value)) members.add(member);
-    const names = classesOf(value).map((it) => it.name);
-    const twin = named.find((it) => it.name && names.includes(it.name) && !isInstance(value, it));
-    if (twin) {
-      return `the error's class ${twin.name} is not the ${twin.name} that the retry rules know, so they ignore it; if its package is installed twice, remove one copy`;
-    }
-    if (!members.has(value) && isOneOf(value, named) && verdictOf(value, rules).action !== action) {
-      return `the retry rules ignore the ${names[0]} inside the error; to apply them, throw it from the handler, by itself or in an AggregateError`;
-    }
-    const parts = Array.isArray(value) ? value : WRAPPED.map((key) => Object(value)[key]);
-    for (const part of parts) if (values.size < WRAPPED_MAX) values.add(part);
-  }
-  return undefined;
 }
 
 /** Some libraries have an `AggregateError` of their own, so the name counts too. */

@@ -17,7 +17,7 @@ import { AttemptContext, type Attempt } from './attempt.js';
 import { Attempts, type Arrival } from './attempts.js';
 import { Capture, checkCapture, exitProcess } from './capture.js';
 import { now } from './clock.js';
-import { invoke, type Ending } from './invoke.js';
+import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
 import { settingsOf, type Settings, type WorkerOptions } from './options.js';
 import { Replay } from './durable/replay.js';
@@ -293,8 +293,10 @@ export class Worker {
     const isPaused = replay?.ending !== undefined && !scope.isBusy;
     const continues = ending.againAfter !== undefined || ending.awaits;
     if (attempt.halt || scope.failure || ending.error !== undefined || (continues && !isPaused)) {
-      attempt.abortLeftovers();
-      if (scope.hasChildren || scope.isBusy) await this.#stopWork(scope, ending);
+      attempt.awaitWork(ending, now() + scope.grace);
+      // This stops the calls that have got the signal, such as the rest of a `Promise.all`.
+      attempt.abort('unhandled error');
+      await scope.stopWork(() => attempt.due(this.#attempts.fence));
     }
     this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
@@ -308,16 +310,6 @@ export class Worker {
         `${attempt.describe()} ${failure}: ${error}${ending.stack ? `\n${ending.stack}` : ''}`,
       );
     }
-  }
-
-  /** Ends the work that a handler has left behind. */
-  async #stopWork(scope: Scope, ending: Ending): Promise<void> {
-    const { attempt } = scope;
-    const end = now() + STOP_GRACE;
-    attempt.awaitWork(ending, end);
-    if (scope.isBusy) attempt.abort('unhandled error');
-    // The subprocesses must be dead before the attempt's deadline, which would end this process.
-    await scope.stopWork(() => now() >= Math.min(end, attempt.due(this.#attempts.fence)) - KILL_GRACE);
   }
 
   /** Somebody reads an attempt's log from an offset on, or nobody any more. */
