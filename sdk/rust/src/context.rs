@@ -1,5 +1,6 @@
 //! The context that a handler receives for its attempt.
 
+use std::any::{Any, type_name};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,9 +11,10 @@ use dtask_worker::TaskHandle;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::sync::watch;
 
 use crate::flow::attempt::Attempt;
-use crate::json::{read, to_vec};
+use crate::json::{check_uncut, read, to_vec};
 use crate::time::system_time;
 use crate::{CancellationToken, Client, Failure};
 
@@ -26,11 +28,21 @@ pub struct Context {
     started: Instant,
     /// Set in an attempt of a durable task.
     journal: Option<Arc<Attempt>>,
+    resources: Option<Arc<[Resource]>>,
+    /// Lets a step that has timed out wait until all clones of its context are dropped.
+    _in_use: Option<watch::Receiver<()>>,
 }
+
+/// A value of [`Worker::resource`](crate::Worker::resource).
+pub(crate) type Resource = Arc<dyn Any + Send + Sync>;
 
 impl Context {
     pub(crate) fn new(handle: TaskHandle) -> Self {
-        Self { handle, started: Instant::now(), journal: None }
+        Self { handle, started: Instant::now(), journal: None, resources: None, _in_use: None }
+    }
+
+    pub(crate) fn with_resources(self, resources: Arc<[Resource]>) -> Self {
+        Self { resources: Some(resources), ..self }
     }
 
     pub(crate) fn with_journal(self, journal: Option<Arc<Attempt>>) -> Self {
@@ -54,8 +66,21 @@ impl Context {
     }
 
     /// A context whose cancellation does not stop the whole attempt.
-    pub(crate) fn for_part(&self) -> Self {
-        Self { handle: self.handle.for_part(), ..self.clone() }
+    pub(crate) fn for_part(&self, in_use: watch::Receiver<()>) -> Self {
+        Self { handle: self.handle.for_part(), _in_use: Some(in_use), ..self.clone() }
+    }
+
+    /// Returns the value of type `T` that was passed to [`Worker::resource`](crate::Worker::resource).
+    ///
+    /// # Errors
+    /// A retryable failure if the worker has none.
+    pub fn resource<T: Any>(&self) -> Result<&T, Failure> {
+        let all = self.resources.as_deref().unwrap_or_default();
+        all.iter().find_map(|it| it.downcast_ref()).ok_or_else(|| {
+            let name = type_name::<T>();
+            format!("the worker has no resource of type `{name}`; pass one to `Worker::resource`")
+                .into()
+        })
     }
 
     /// Returns the id of the task that this attempt belongs to.
@@ -292,6 +317,7 @@ fn output_among(upstreams: &[u8], name: &str) -> Result<Option<String>, String> 
             one["execution"]
         ));
     };
+    check_uncut(None, output.as_bytes()).map_err(|error| error.to_string())?;
     Ok(Some(output.to_owned()))
 }
 

@@ -1,7 +1,9 @@
 //! The typed calls of a durable function. docs/internals/durable-functions.md states their rules.
 
+mod any_input;
 pub(crate) mod attempt;
 mod children;
+mod input;
 mod steps;
 
 use std::ops::ControlFlow;
@@ -9,14 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtask_core::spec::durable::{EntryKind, EntryState, Fingerprint, JournalEntry, child_failure};
+use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, child_failure};
 use dtask_core::worker::durable::{Answer, Call, Replay};
 use dtask_worker::TaskError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::any_input::AnyInput;
 use self::attempt::Attempt;
 pub use self::children::{Child, Race};
+use self::input::Input;
 pub use self::steps::{StepContext, StepOptions};
 use crate::error::TIMED_OUT;
 use crate::{Context, Failure, json};
@@ -26,12 +30,15 @@ use crate::{Context, Failure, json};
 /// Each attempt runs the function from its start, and a recorded call returns its result without
 /// running. Put everything that has an effect or can vary, such as the time, inside a step.
 ///
-/// A call's name is any text that is not empty, and can be repeated; see [`Flow::any_input`].
+/// A call's name is any text that is not empty, and can be repeated. A replay compares the input of
+/// each call with the recorded one, and any difference makes the run diverge.
+///
 /// The errors that calls return are recorded and not retryable, so `?` fails the run. To wait, or
 /// after any other error, a call never returns and the function's future is dropped.
 ///
-/// Await each call to its end, and do not move the flow to another tokio task. Dropping a call that
-/// has started, as `select!` or a timeout may do, fails the run. Calls cannot overlap:
+/// Await each call alone and to its end. The run diverges if a call is made in another tokio task,
+/// or if one that can wait is inside a timeout, `select!` or `join!`. Dropping any other call that
+/// has started fails the run. Calls cannot overlap:
 ///
 /// ```compile_fail,E0499
 /// async fn both(mut flow: dtask::Flow) {
@@ -62,19 +69,19 @@ impl Flow {
         self.attempt.read(Replay::is_replaying).unwrap_or(false)
     }
 
-    /// Returns a flow whose calls accept any recorded input, as in `flow.any_input().call(…)`.
+    /// Returns a flow whose calls accept any recorded input, as in `flow.any_input().call(…)`. Its
+    /// steps and loops take closures, which can capture anything.
     ///
-    /// Otherwise a replay compares the task of a child or a compensation, the initial state of a
-    /// loop and a step's [input](StepOptions::input). A difference is logged, and the run diverges
-    /// if several calls have that name or a child's type differs. A `map` is always compared.
+    /// Such a call is matched only by its name and order. In a loop over a list that has changed,
+    /// it gets another item's result. A `map` is always compared.
     #[must_use = "it applies only to the calls of the returned flow"]
-    pub fn any_input(&mut self) -> Self {
-        Self { any_input: true, ..self.nested() }
+    pub fn any_input(&mut self) -> AnyInput {
+        AnyInput(Self { any_input: true, ..self.nested() })
     }
 
     /// Ends the attempt, and continues the function in another one after `span`.
     pub async fn sleep(&mut self, name: &str, span: Duration) {
-        self.ask(name, Call::Sleep { name: name.into(), ms: millis(span) }).await;
+        self.wait(name, Call::Sleep { name: name.into(), ms: millis(span) }).await;
     }
 
     /// Returns the value of the oldest event with this name, and waits like [`Flow::sleep`] if
@@ -90,7 +97,7 @@ impl Flow {
         timeout: Option<Duration>,
     ) -> Result<T, Failure> {
         let call = Call::Event { name: name.into(), timeout_ms: timeout.map(millis) };
-        self.result(entry_of(self.ask(name, call).await), json::read_or_text).await
+        self.result(entry_of(self.wait(name, call).await), json::read_or_text).await
     }
 
     /// Guards a change to the function's calls. Returns false in a run that has passed this point
@@ -99,46 +106,62 @@ impl Flow {
         self.ask(name, Call::Changed(name.into())).await == Answer::Changed(true)
     }
 
-    /// Calls `body` with `initial`, and then with each state that it continues with, until it
-    /// breaks with the result. `body` makes its calls on the flow that it receives.
+    /// Calls `body` with `input` and the state `initial`, and then with each state that it continues
+    /// with, until it breaks with the result. `body` makes its calls on the flow that it receives.
     ///
-    /// The journal keeps only the current iteration, so pass everything that a later one needs in
-    /// the state. An iteration ends after the children that it has started. A replay cannot compare
-    /// other values that `body` uses, and logs one warning unless you use [`Flow::any_input`].
+    /// Like that of a [step](Flow::step), `body` cannot capture variables. The journal keeps only
+    /// the current iteration, so pass everything that a later one needs in the state. An iteration
+    /// ends after the children that it has started.
     ///
     /// # Errors
     /// The error of `body`.
-    pub async fn repeat<S, T, F>(
+    pub async fn repeat<I, S, T, F>(
         &mut self,
         name: &str,
+        input: I,
         initial: S,
-        body: impl Fn(S, Self) -> F,
+        body: fn(I, S, Self) -> F,
     ) -> Result<T, Failure>
     where
+        I: Serialize + Clone,
         S: Serialize + DeserializeOwned,
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<ControlFlow<T, S>, Failure>>,
     {
-        let initial = self.encode(name, initial).await;
-        let input = if self.any_input { Fingerprint::NONE } else { fingerprint(&initial) };
-        let mut answer = self.ask(name, Call::Loop { name: name.into(), input }).await;
-        if !self.any_input {
-            let advice = "take any such list from a step, and then use `Flow::any_input`";
-            self.attempt.warn_of_hidden_input(name, advice).await;
-        }
+        self.run_loop(name, input, initial, body).await
+    }
+
+    async fn run_loop<I, S, T, F>(
+        &self,
+        name: &str,
+        input: I,
+        initial: S,
+        body: impl Fn(I, S, Self) -> F,
+    ) -> Result<T, Failure>
+    where
+        I: Serialize + Clone,
+        S: Serialize + DeserializeOwned,
+        T: Serialize + DeserializeOwned,
+        F: Future<Output = Result<ControlFlow<T, S>, Failure>>,
+    {
+        let input = Input::new(self, name, input).await;
+        let initial = Input::new(self, name, initial).await.into_json();
+        let call = Call::Loop { name: name.into(), input: input.of_loop(&initial) };
+        let mut answer = self.wait(name, call).await;
         while let Answer::Iterate { state, .. } = &answer {
-            let state = self.or_halt(name, json::read(state.as_ref().unwrap_or(&initial))).await;
-            let flow = self.nested();
-            let body = &body;
-            let call =
-                match self.attempt.complete(name, async move { body(state, flow).await }).await {
-                    Ok(ControlFlow::Continue(state)) => Call::Next(self.encode(name, state).await),
-                    Ok(ControlFlow::Break(result)) => Call::Done(self.encode(name, result).await),
-                    Err(failure) => {
-                        self.ask(name, Call::Leave).await;
-                        return Err(failure);
-                    }
-                };
+            let state = self.or_halt(name, json::read(state.as_deref().unwrap_or(&initial))).await;
+            let (value, flow, body) = (input.value(), self.nested(), &body);
+            let iteration = async move { body(value, state, flow).await };
+            let ended = self.attempt.complete(name, iteration).await;
+            input.check_unchanged().await;
+            let call = match ended {
+                Ok(ControlFlow::Continue(state)) => Call::Next(self.encode(name, state).await),
+                Ok(ControlFlow::Break(result)) => Call::Done(self.encode(name, result).await),
+                Err(failure) => {
+                    self.ask(name, Call::Leave).await;
+                    return Err(failure);
+                }
+            };
             answer = self.ask(name, call).await;
         }
         self.result(entry_of(answer), json::read).await
@@ -150,6 +173,12 @@ impl Flow {
 
     async fn ask(&self, name: &str, call: Call) -> Answer {
         self.attempt.ask(name, call, "", self.context.cancellation()).await
+    }
+
+    /// Makes a call that can suspend the run.
+    async fn wait(&self, name: &str, call: Call) -> Answer {
+        self.attempt.check_wait(name).await;
+        self.ask(name, call).await
     }
 
     async fn encode(&self, name: &str, value: impl Serialize) -> Bytes {
@@ -185,7 +214,17 @@ impl Flow {
                 let invalid = |error| format!("the event `{name}` has an invalid value: {error}");
                 return read(&value).map_err(|error| Failure::for_good(invalid(error)));
             }
-            (EntryState::Succeeded, _) => return Ok(self.or_halt(&name, read(&value)).await),
+            (EntryState::Succeeded, _) => {
+                // A run that has continued with a cut result must get the same one again.
+                if kind == EntryKind::Child
+                    && let Err(error) = json::check_uncut(None, &value)
+                    && !self.is_replaying()
+                {
+                    let why = format!("cannot read the child `{name}`: {error}");
+                    return self.attempt.halt(Failure::for_good(why)).await;
+                }
+                return Ok(self.or_halt(&name, read(&value)).await);
+            }
             (EntryState::TimedOut, _) => (TIMED_OUT, format!("the wait `{name}` timed out")),
             (_, EntryKind::Child) => {
                 let (id, error) = child_failure(&value);
@@ -201,10 +240,6 @@ impl Flow {
         let failure = Failure::of_type(error_type, TaskError::fatal(message));
         Err(Failure { cause_class: error_class, ..failure })
     }
-}
-
-fn fingerprint(input: &[u8]) -> Fingerprint {
-    Fingerprint::of_input(&json::canonical(input))
 }
 
 fn entry_of(answer: Answer) -> JournalEntry {

@@ -29,7 +29,6 @@ pub mod testing;
 #[cfg(all(test, feature = "testing"))]
 mod tests;
 mod time;
-mod warnings;
 mod worker;
 mod workflow;
 
@@ -41,7 +40,7 @@ pub use client::{
 };
 pub use context::Context;
 pub use error::{Error, ErrorKind, Failure, InvalidField};
-pub use flow::{Child, Flow, Race, StepContext, StepOptions};
+pub use flow::{AnyInput, Child, Flow, Race, StepContext, StepOptions};
 pub use info::{PauseInfo, Progress, RunInfo, Status, StepInfo, TaskInfo, WaitInfo};
 pub use items::Items;
 pub use outcome::Outcome;

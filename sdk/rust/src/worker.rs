@@ -1,5 +1,6 @@
 //! Runs typed handlers and their middleware on the worker of `dtask work`.
 
+use std::any::{Any, type_name};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::context::Resource;
 use crate::flow::attempt::{DurableRunner, replay};
 use crate::middleware::attempt::{AttemptLayer, ErasedHandler};
 use crate::middleware::{NextAttempt, Output};
@@ -39,6 +41,7 @@ pub struct Worker {
     /// The task types whose handlers are durable functions.
     durable: Vec<&'static str>,
     middleware: Vec<AttemptLayer>,
+    resources: Vec<Resource>,
     /// Each attempt also holds the timer, because a blocking attempt can outlive a dropped worker.
     kill_timer: Arc<OnceLock<Arc<KillTimer>>>,
     target: Target,
@@ -54,6 +57,7 @@ impl Worker {
             handlers: Vec::new(),
             durable: Vec::new(),
             middleware: Vec::new(),
+            resources: Vec::new(),
             kill_timer: Arc::default(),
             target: Target::default(),
             slots: None,
@@ -101,6 +105,22 @@ impl Worker {
         });
         self.handlers.push((task.name, AttemptLayer::new(replay).wrap(handler)));
         self.durable.push(task.name);
+        self
+    }
+
+    /// Shares a value with all attempts, which get it by its type from [`Context::resource`]. Use it
+    /// for a connection pool or a client that a [step](Flow::step) needs, and for no data of a run.
+    ///
+    /// # Panics
+    /// If the worker already has a resource of this type.
+    #[track_caller]
+    pub fn resource<T: Any + Send + Sync>(mut self, value: T) -> Self {
+        assert!(
+            !self.resources.iter().any(|it| it.is::<T>()),
+            "the worker has two resources of type `{}`; put them into one struct",
+            type_name::<T>()
+        );
+        self.resources.push(Arc::new(value));
         self
     }
 
@@ -229,7 +249,8 @@ impl Worker {
     /// The handlers by task type, each inside all middleware.
     pub(crate) fn wrapped_handlers(&self) -> impl Iterator<Item = (&'static str, ErasedHandler)> {
         self.handlers.iter().cloned().map(|(kind, handler)| {
-            (kind, self.middleware.iter().rfold(handler, |inner, layer| layer.wrap(inner)))
+            let handler = self.middleware.iter().rfold(handler, |inner, layer| layer.wrap(inner));
+            (kind, handler.with_resources(&self.resources))
         })
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write as _;
 use std::ops::ControlFlow;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, UNIX_EPOCH};
 
 use dtask::{Call, Child, Failure, Flow, Race, StepContext, StepOptions, Task};
@@ -17,14 +17,23 @@ const NAMED: [&str; 13] = [
     "release", "id",
 ];
 
+tokio::task_local! {
+    /// Bodies get their operation from here, because it must not be part of their input.
+    static PROGRAM: Arc<Program>;
+}
+
+#[derive(Default)]
 struct Program {
     file: String,
     children: Mutex<BTreeMap<String, Child<Value>>>,
+    /// The operations of the loops and the step in progress, outermost first.
+    running: Mutex<Vec<Value>>,
 }
 
 pub(crate) async fn run(payload: Value, mut flow: Flow) -> Result<Vec<Value>, Failure> {
-    let program = Program { file: text(&payload["file"]).to_owned(), children: Mutex::default() };
-    program.all(&payload["program"], &mut flow).await
+    let file = text(&payload["file"]).to_owned();
+    let program = Arc::new(Program { file, ..Program::default() });
+    PROGRAM.scope(program.clone(), program.all(&payload["program"], &mut flow)).await
 }
 
 impl Program {
@@ -50,7 +59,7 @@ impl Program {
         if let Some(other) = op.get("inner").or(op["overlap"].get(1)) {
             // Such calls do not compile. The nearest program drops the step before its other call.
             let name = text(&op["overlap"].get(0).unwrap_or(op)["step"]);
-            flow.step::<(), _>(name, |_| std::future::pending()).now_or_never();
+            flow.step::<_, (), _>(name, (), |(), _| std::future::pending()).now_or_never();
             return Ok(self.all(&json!([other]), flow).await?.into());
         }
         if let Some(body) = op.get("try") {
@@ -59,19 +68,25 @@ impl Program {
         }
         if op["replaying"] == true {
             return Ok(flow.is_replaying().into());
+        } else if op["has_earlier_hash"] == true {
+            return Ok(true.into());
         } else if op["now"] == true {
             return Ok(json!(flow.now().await.duration_since(UNIX_EPOCH)?.as_millis() as u64));
         } else if op["uuid"] == true {
             return Ok(flow.uuid().await.into());
         }
         let mut opted_out = flow.any_input();
-        let flow = if op["any_input"] == true { &mut opted_out } else { flow };
+        let flow = if op["any_input"] == true { &mut *opted_out } else { flow };
         let Some(kind) = NAMED.into_iter().find(|kind| op[*kind].is_string()) else {
             return Err(text(&op["raise"]).into());
         };
         let (name, span) = (text(&op[kind]), duration(&op["ms"]));
         match kind {
-            "step" => return flow.step_with(name, options(op), |step| self.body(op, step)).await,
+            "step" => {
+                return self
+                    .within(op, flow.step_with(name, options(op), &op["input"], body))
+                    .await;
+            }
             "event" => return flow.event(name, span).await,
             "changed" => {
                 let is_new = flow.changed(name).await;
@@ -80,7 +95,10 @@ impl Program {
             }
             "id" => return Ok(json!(self.children().get(name).and_then(|it| it.id().ok()))),
             "release" => flow.release(name).await,
-            "loop" => return self.repeat(name, op, flow).await,
+            "loop" => {
+                let initial = op["from"].as_u64().unwrap_or(0);
+                return self.within(op, flow.repeat(name, (), initial, iterate)).await;
+            }
             "call" => return flow.call(name, child(&op["task"])).await,
             "map" => return flow.map(name, items(op)).await.map(Value::from),
             "first" => return flow.first(name, race(op, span)).await,
@@ -100,15 +118,15 @@ impl Program {
         Ok(Value::Null)
     }
 
-    async fn repeat(&self, name: &str, op: &Value, flow: &mut Flow) -> Result<Value, Failure> {
-        let body = async |before: u64, mut flow: Flow| {
-            self.all(&op["body"], &mut flow).await?;
-            Ok(match before + 1 {
-                count if op["times"] == count => ControlFlow::Break(json!(count)),
-                count => ControlFlow::Continue(count),
-            })
-        };
-        flow.repeat(name, op["from"].as_u64().unwrap_or(0), body).await
+    async fn within<T>(&self, op: &Value, call: impl Future<Output = T>) -> T {
+        lock(&self.running).push(op.clone());
+        let result = call.await;
+        lock(&self.running).pop();
+        result
+    }
+
+    fn innermost(&self) -> Value {
+        lock(&self.running).last().cloned().expect("a body runs within its operation")
     }
 
     async fn body(&self, op: &Value, step: StepContext) -> Result<Value, Failure> {
@@ -136,8 +154,27 @@ impl Program {
     }
 
     fn children(&self) -> MutexGuard<'_, BTreeMap<String, Child<Value>>> {
-        self.children.lock().expect("nothing panics while it holds the lock")
+        lock(&self.children)
     }
+}
+
+async fn body(_input: &Value, step: StepContext) -> Result<Value, Failure> {
+    let program = PROGRAM.get();
+    program.body(&program.innermost(), step).await
+}
+
+async fn iterate((): (), before: u64, mut flow: Flow) -> Result<ControlFlow<Value, u64>, Failure> {
+    let program = PROGRAM.get();
+    let op = program.innermost();
+    program.all(&op["body"], &mut flow).await?;
+    Ok(match before + 1 {
+        count if op["times"] == count => ControlFlow::Break(json!(count)),
+        count => ControlFlow::Continue(count),
+    })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics while it holds the lock")
 }
 
 fn options(op: &Value) -> StepOptions {
@@ -145,8 +182,7 @@ fn options(op: &Value) -> StepOptions {
     let options = retries.into_iter().fold(StepOptions::new(), StepOptions::retries);
     let options =
         duration(&op["retry_delay_ms"]).into_iter().fold(options, StepOptions::retry_delay);
-    let options = duration(&op["timeout_ms"]).into_iter().fold(options, StepOptions::timeout);
-    op.get("input").map_or(options, |input| options.input(input))
+    duration(&op["timeout_ms"]).into_iter().fold(options, StepOptions::timeout)
 }
 
 fn duration(ms: &Value) -> Option<Duration> {

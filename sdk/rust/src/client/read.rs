@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::json::parse;
+use crate::json::{check_uncut, parse};
 use crate::{Client, Error, Progress, StepInfo, TaskInfo, workflow};
 
 /// How long one request waits for a run to finish before it is sent again.
@@ -63,6 +63,7 @@ impl Client {
     /// - `JSON_INVALID` if the result cannot be deserialized as an `R`.
     /// - `STORE_NOT_CONFIGURED` or `RESULT_INEXACT` if a Python or TypeScript handler has put its
     ///   result in a store, or could not store it exactly.
+    /// - `RESULT_INEXACT` if a command's output has the size to which a worker cuts it, 64 KiB.
     /// - `NOT_FOUND` if the task does not exist.
     /// - `HISTORY_UNAVAILABLE` if the result cannot be read from the history database.
     pub async fn result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
@@ -95,7 +96,7 @@ impl Client {
             // A node omits it if it cannot read it.
             None => self.last_attempt(id, Some(run)).await?,
         };
-        Ok(checked_output(attempt))
+        checked_output(attempt)
     }
 
     /// Waits for the latest run of a workflow to finish, and returns the result of its final step.
@@ -156,7 +157,10 @@ impl Client {
         output: Option<&str>,
     ) -> Result<R, Error> {
         let output = match output {
-            Some(text) => Bytes::copy_from_slice(text.as_bytes()),
+            Some(text) => {
+                check_uncut(None, text.as_bytes())?;
+                Bytes::copy_from_slice(text.as_bytes())
+            }
             None => self.raw_output(execution).await?,
         };
         if let Some(steps) = workflow::steps_in_table(&output, id, execution) {
@@ -195,7 +199,7 @@ impl Client {
         let output = match (&step.task_id, step.execution) {
             (_, None) => Bytes::new(),
             // Unlike a lookup by execution id, this also works without a history database.
-            (Some(task_id), Some(_)) => checked_output(self.last_attempt(task_id, None).await?),
+            (Some(task_id), Some(_)) => checked_output(self.last_attempt(task_id, None).await?)?,
             // A retry has reused the step's earlier result.
             (None, Some(execution)) => self.raw_output(execution).await?,
         };
@@ -207,7 +211,7 @@ impl Client {
         let attempt = self.call(ResendPolicy::Read, async |mut to| {
             to.tasks.get_execution(v1::GetExecutionRequest { id: execution, stale: false }).await
         });
-        attempt.await.map(checked_output)
+        checked_output(attempt.await?)
     }
 
     /// With `include_execution`, the node may also return the last attempt of a successful run.
@@ -262,9 +266,10 @@ impl Client {
     }
 }
 
-fn checked_output(attempt: v1::Execution) -> Bytes {
-    crate::warnings::check_result(&attempt.r#type, &attempt.output);
-    attempt.output
+fn checked_output(attempt: v1::Execution) -> Result<Bytes, Error> {
+    check_uncut(Some(&attempt.r#type), &attempt.output)
+        .map_err(|error| error.within(format_args!("task {}", attempt.task_id)))?;
+    Ok(attempt.output)
 }
 
 /// Returns the number of the task's latest run, or an error if that run did not succeed.

@@ -16,7 +16,7 @@ use tonic::Response;
 use crate::middleware::attempt::ATTEMPT;
 use crate::middleware::{NewTask, NextSubmit, Submission};
 use crate::submit_stream::push::{Push, PushSender};
-use crate::{Accepted, Call, Client, Context, Error, Progress, json, schedule, warnings};
+use crate::{Accepted, Call, Client, Context, Error, Progress, json, schedule};
 
 /// Limits of one request of a batch. They leave a margin below the cluster's limits.
 const REQUEST_TASKS_MAX: usize = 5_000;
@@ -276,8 +276,8 @@ impl<R> Submitted<R> {
             && let Some(pushed) = self.client.runtime.run(push.take(&self.client.submits.demand)).await
             // Middleware may have returned another task.
             && pushed.id == self.id()
+            && json::check_uncut(Some(&pushed.kind), &pushed.output).is_ok()
         {
-            warnings::check_result(&pushed.kind, &pushed.output);
             return json::parse(&pushed.output, format_args!("the result of task {}", self.id()));
         }
         self.client.result(self.id()).await

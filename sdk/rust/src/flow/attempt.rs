@@ -1,27 +1,25 @@
 //! Runs one attempt of a durable function. `Replay` decides each call; this module commits its
 //! writes, and drops the function's future when the attempt must end.
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
+use std::ops::ControlFlow;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{self, Wake, Waker};
+use std::task::{self, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
-use dtask_core::spec::durable::{Fingerprint, JournalChanges, Suspension, WriteResult, event_of};
+use dtask_core::spec::durable::{JournalChanges, Suspension, WriteResult};
 use dtask_core::worker::durable::{Answer, Call, Replay};
 use dtask_core::worker::{HandlerExit, HandlerSignal};
-use dtask_worker::{
-    AttemptControl, AttemptEvents, AttemptLog, CallWarnings, ReplayedSteps, Runner, RunnerStart,
-    TaskError,
-};
+use dtask_worker::{AttemptControl, AttemptEvents, AttemptLog, Runner, RunnerStart, TaskError};
 use futures_util::FutureExt as _;
 use tokio::sync::oneshot;
 
-use crate::middleware::attempt::panicked;
+use crate::middleware::attempt::{ATTEMPT, panicked};
 use crate::middleware::{NextAttempt, Output};
 use crate::{CancellationToken, Context, Failure};
 
@@ -32,7 +30,6 @@ pub(crate) struct DurableRunner<F>(pub(crate) F);
 #[derive(Debug)]
 pub(crate) struct Attempt {
     log: AttemptLog,
-    warnings: CallWarnings,
     halted: CancellationToken,
     state: Mutex<State>,
 }
@@ -41,11 +38,12 @@ pub(crate) struct Attempt {
 struct State {
     /// `None` once the function has ended.
     replay: Option<Replay>,
-    replayed: ReplayedSteps,
-    /// An earlier attempt or run may have made calls, and no warning has said that they could differ.
-    may_mistake_calls: bool,
     /// The cause of the first halt. A halt that `replay` has decided overrides it.
     halt: Option<Failure>,
+    /// Why the run diverges, if the first halt was a refused call.
+    refusal: Option<String>,
+    /// The call that may wait, until [`Attempt::drive`] has seen that nothing races it.
+    unchecked_wait: Option<Box<str>>,
     /// Takes the answer to the write in flight.
     answer: Option<oneshot::Sender<WriteResult>>,
     /// A wait, a yield or a divergence, which middleware cannot turn into a result.
@@ -67,16 +65,9 @@ where
 {
     fn begin(&self, mut assignment: Box<Assignment>, events: AttemptEvents) -> RunnerStart {
         let attempt = assignment.journal.take().map(|journal| {
-            let may_mistake_calls =
-                assignment.attempt > 1 || assignment.key_run.is_some() || !journal.is_empty();
-            let replay = Some(Replay::new(journal));
-            let state = Mutex::new(State { replay, may_mistake_calls, ..State::default() });
-            Arc::new(Attempt {
-                log: events.log().clone(),
-                warnings: CallWarnings::new(&assignment),
-                halted: CancellationToken::new(),
-                state,
-            })
+            let replay = Some(Replay::new(journal, assignment.accepts_held_entries));
+            let state = Mutex::new(State { replay, ..State::default() });
+            Arc::new(Attempt { log: events.log().clone(), halted: CancellationToken::new(), state })
         });
         let (run, own) = (self.0.clone(), attempt.clone());
         let function = dtask_worker::start_function(assignment, events, |handle| async move {
@@ -107,29 +98,19 @@ impl<C: AttemptControl> AttemptControl for Control<C> {
 /// The innermost middleware of a durable function. It runs the function until that ends or halts.
 pub(crate) async fn replay(context: Context, function: NextAttempt) -> Result<Output, Failure> {
     let attempt = context.journal()?;
-    let (returned, is_raced) = {
-        let mut function = pin!(function.run());
-        tokio::select! {
-            biased;
-            () = attempt.halted.cancelled() => (Err(stopped()), awaits_more(function.as_mut())),
-            returned = &mut function => (returned, false),
-        }
-    };
+    let returned = attempt.drive(function.run(), context.cancellation()).await;
+    // The step has ended before any stop, so its result is complete.
+    if let Some(held) = attempt.flush() {
+        attempt.commit(held, &CancellationToken::new()).await;
+    }
     let outcome = attempt.state().halt.take().map_or(returned, Err);
     let own = match &outcome {
         Ok(output) => HandlerExit::success(output.json.clone()),
         Err(failure) => failure.error.clone().into(),
     };
-    let exit = attempt.state().replay.take().ok_or_else(stopped)?.finish(own.clone());
+    let exit = attempt.finish(own.clone()).ok_or_else(stopped)?;
     if exit == own {
         return outcome;
-    }
-    if is_raced && let Some(Suspension::Awaits(name)) = &exit.suspension {
-        let warning = format!(
-            "a timeout or `select!` around the wait `{name}` cannot end it, because a wait drops \
-             the function's future; use the `timeout` of `Flow::event` or of a `Race`"
-        );
-        attempt.warn(name, &warning).await;
     }
     let has_yielded = exit.again_after.is_some();
     let failure = match exit.suspension {
@@ -142,8 +123,8 @@ pub(crate) async fn replay(context: Context, function: NextAttempt) -> Result<Ou
     Err(failure)
 }
 
-/// Whether a halted function also awaits something else, such as a timer. Any such future keeps
-/// the waker that it is polled with, and a halted call does not.
+/// Whether a function that is at an unchecked wait also awaits something else, such as a timer. Any
+/// such future keeps or wakes the waker that it is polled with, and the unchecked wait does not.
 fn awaits_more(function: Pin<&mut impl Future>) -> bool {
     struct Probe(AtomicBool);
     impl Wake for Probe {
@@ -159,6 +140,63 @@ fn awaits_more(function: Pin<&mut impl Future>) -> bool {
 }
 
 impl Attempt {
+    /// Polls the function until it ends or halts. Whenever it is pending, this checks the wait that
+    /// it has reached, or else commits a held result.
+    async fn drive(
+        &self,
+        function: impl Future<Output = Result<Output, Failure>>,
+        stop: &CancellationToken,
+    ) -> Result<Output, Failure> {
+        let (mut function, mut halted) = (pin!(function), pin!(self.halted.cancelled()));
+        let mut poll = |context: &mut task::Context<'_>| loop {
+            if let Poll::Ready(returned) = function.as_mut().poll(context) {
+                return Poll::Ready(ControlFlow::Break(returned));
+            }
+            let is_at_wait = self.state().unchecked_wait.is_some();
+            if halted.as_mut().poll(context).is_ready()
+                || is_at_wait && awaits_more(function.as_mut())
+            {
+                return Poll::Ready(ControlFlow::Break(Err(stopped())));
+            }
+            if self.state().unchecked_wait.take().is_none() {
+                return self.flush().map_or(Poll::Pending, |it| ControlFlow::Continue(it).into());
+            }
+        };
+        loop {
+            match poll_fn(&mut poll).await {
+                ControlFlow::Break(returned) => return returned,
+                // The function is not polled meanwhile, so no call overlaps this write.
+                ControlFlow::Continue(held) => {
+                    if self.commit(held, stop).await != Some(Answer::Nothing) {
+                        return Err(stopped());
+                    }
+                }
+            }
+        }
+    }
+
+    fn flush(&self) -> Option<JournalChanges> {
+        self.state().replay.as_mut()?.flush()
+    }
+
+    /// How the attempt ends, given that the function has ended with `exit`.
+    fn finish(&self, exit: HandlerExit) -> Option<HandlerExit> {
+        let mut state = self.state();
+        let mut replay = state.replay.take()?;
+        let raced = state.unchecked_wait.take().map(|name| {
+            format!(
+                "the call `{name}` can wait, and is inside a timeout, `select!` or `join!`, which a \
+                 wait would drop; await it alone, and limit it as in `flow.event(name, \
+                 Some(timeout))`, `flow.first(name, race.timeout(span))` or \
+                 `StepOptions::new().timeout(span)`"
+            )
+        });
+        if let Some(reason) = state.refusal.take().or(raced) {
+            replay.call(Call::Refuse(reason.into()));
+        }
+        Some(replay.finish(exit))
+    }
+
     /// Makes the call `name` and commits its writes. It never returns a write or a halt. Once
     /// `stop` is cancelled it records nothing, because a step may then have returned a partial
     /// result.
@@ -171,13 +209,57 @@ impl Attempt {
         class: &str,
         stop: &CancellationToken,
     ) -> Answer {
-        let mut answer = self.unless_halted(stop, |replay| replay.call(call));
-        let warnings = self.state().replay.as_mut().map(Replay::take_warnings);
-        for warning in warnings.unwrap_or_default() {
-            self.warn(name, &warning).await;
+        self.check_task(name).await;
+        let answer = self.unless_halted(stop, |replay| replay.call(call));
+        self.settle(name, answer, class, stop).await
+    }
+
+    /// Records that the running step has its idempotency key.
+    pub(super) async fn record_start(&self, name: &str, stop: &CancellationToken) {
+        let write =
+            |replay: &mut Replay| replay.record_start().map_or(Answer::Nothing, Answer::Write);
+        self.settle(name, self.unless_halted(stop, write), "", stop).await;
+    }
+
+    /// Refuses the call `name`, which can suspend the run, if the function awaits something beside
+    /// it. This must precede the call, or a corrected deploy would find a wait without a timeout.
+    pub(super) async fn check_wait(&self, name: &str) {
+        self.check_task(name).await;
+        if self.halted.is_cancelled() {
+            return;
         }
+        self.state().unchecked_wait = Some(name.into());
+        // `drive` polls again without a wake-up.
+        let checked = poll_fn(|_| match self.state().unchecked_wait {
+            Some(_) => Poll::Pending,
+            None => Poll::Ready(()),
+        });
+        self.complete(name, checked).await;
+    }
+
+    /// Refuses a call that [`Self::drive`] does not poll, and so can neither check nor drop.
+    async fn check_task(&self, name: &str) {
+        if ATTEMPT.try_with(|_| ()).is_err() {
+            let reason = format!(
+                "the call `{name}` was made in another tokio task; await it in the durable \
+                 function, and use `flow.start` or `flow.map` for parallel work"
+            );
+            self.refuse(reason).await
+        }
+    }
+
+    async fn settle(
+        &self,
+        name: &str,
+        mut answer: Option<Answer>,
+        class: &str,
+        stop: &CancellationToken,
+    ) -> Answer {
         while let Some(Answer::Write(mut changes)) = answer {
-            changes.entries.iter_mut().for_each(|entry| entry.error_class = class.into());
+            // Held entries are before the call's own.
+            if let Some(own) = changes.entries.last_mut() {
+                own.error_class = class.into();
+            }
             answer = self.complete(name, self.commit(changes, stop)).await;
         }
         match answer {
@@ -186,55 +268,18 @@ impl Attempt {
         }
     }
 
-    /// Records that the running step has its idempotency key, and returns whether it may go on. This
-    /// does not halt, so that a body in progress can finish its cleanup.
-    pub(super) async fn record_start(&self, reads_key: bool, stop: &CancellationToken) -> bool {
-        match self.unless_halted(stop, |replay| replay.record_start(reads_key)) {
-            Some(Some(changes)) => {
-                matches!(self.commit(changes, stop).await, Some(Answer::RunStep(_)))
-            }
-            other => other.is_some(),
-        }
-    }
-
     async fn commit(&self, changes: JournalChanges, stop: &CancellationToken) -> Option<Answer> {
         let (sender, written) = oneshot::channel();
         self.state().answer = Some(sender);
         let write = self.log.write_journal(changes).then(|()| written);
         let result = stop.run_until_cancelled(write).await?.ok()?;
-        self.unless_halted(stop, |replay| replay.written(result))
+        let answer = self.state().replay.as_mut()?.written(result);
+        self.unless_halted(stop, |_| answer)
     }
 
     /// Returns `None` once the function has ended.
     pub(super) fn read<T>(&self, read: impl FnOnce(&Replay) -> T) -> Option<T> {
         self.state().replay.as_ref().map(read)
-    }
-
-    /// [`ReplayedSteps::is_ambiguous`] for a step without an input.
-    pub(super) fn is_ambiguous(&self, answer: &Answer) -> bool {
-        self.state().replayed.is_ambiguous(answer, Fingerprint::NONE)
-    }
-
-    /// Warns, once in an attempt that continues a run, that a body may have a hidden input.
-    ///
-    /// A list that has shrunk from 2 items to 1 makes the same calls as a function without a loop,
-    /// and Rust can inspect neither the loop nor a closure. Even one without captures can get its
-    /// item from a static or a file. A new step counts too, because a crash can leave no record of
-    /// the use of its key.
-    pub(super) async fn warn_of_hidden_input(&self, name: &str, advice: &str) {
-        if !std::mem::take(&mut self.state().may_mistake_calls) {
-            return;
-        }
-        let warning = format!(
-            "a replay cannot compare the values that `{name}` uses, so in a loop over a list that \
-             has changed it could get another item's result; {advice}"
-        );
-        self.warn(name, &warning).await;
-    }
-
-    /// Logs a warning about the call `name`, which can be a full name.
-    pub(super) async fn warn(&self, name: &str, message: &str) {
-        self.complete(name, self.warnings.warn(&self.log, event_of(name), message)).await;
     }
 
     /// Awaits a part of the call `name`. The attempt halts if that part panics or is dropped,
@@ -253,6 +298,14 @@ impl Attempt {
     pub(super) async fn halt<T>(&self, failure: Failure) -> T {
         self.request_halt(failure);
         pending().await
+    }
+
+    /// Ends the attempt with a divergence, and never returns.
+    pub(super) async fn refuse<T>(&self, reason: String) -> T {
+        if !self.halted.is_cancelled() {
+            self.state().refusal = Some(reason);
+        }
+        self.halt(stopped()).await
     }
 
     fn request_halt(&self, failure: Failure) {
@@ -285,6 +338,6 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-pub(super) fn stopped() -> Failure {
+fn stopped() -> Failure {
     "the durable function was stopped".into()
 }

@@ -57,6 +57,7 @@ impl Flow {
         name: &str,
         task: Call<R>,
     ) -> Result<R, Failure> {
+        self.attempt.check_wait(name).await;
         let child = self.start(name, task).await;
         self.join(&child).await
     }
@@ -81,14 +82,14 @@ impl Flow {
     /// # Errors
     /// A failure with the child's id and error, if it was cancelled or failed after its retries.
     pub async fn join<R: DeserializeOwned>(&mut self, child: &Child<R>) -> Result<R, Failure> {
-        let answer = self.ask(&child.name, durable::Call::Join(child.name.clone())).await;
+        let answer = self.wait(&child.name, durable::Call::Join(child.name.clone())).await;
         self.result(entry_of(answer), json::read_or_text).await
     }
 
     /// Runs up to 100,000 children, waits for all of them, and returns their results in order.
     ///
-    /// Their payloads must have the same JSON in every replay, so use no `HashMap` or `HashSet` in
-    /// or for them.
+    /// Their payloads must have the same JSON in every replay, so use no `HashMap` in them, and
+    /// no unordered collection for them.
     ///
     /// # Errors
     /// The error of [`Flow::join`] for the first child that did not succeed.
@@ -99,7 +100,7 @@ impl Flow {
     ) -> Result<Vec<R>, Failure> {
         let tasks = Result::from_iter(tasks.into_iter().map(|call| call.task.into_child()));
         let tasks = self.checked(name, tasks).await;
-        let answer = self.ask(name, durable::Call::Map { name: name.into(), tasks }).await;
+        let answer = self.wait(name, durable::Call::Map { name: name.into(), tasks }).await;
         let Answer::ReturnAll(entries) = answer else { unreachable!("the map returned no list") };
         let mut results = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -122,7 +123,7 @@ impl Flow {
         }
         let timeout_ms = race.timeout.map(millis);
         let call = durable::Call::First { name: name.into(), candidates, timeout_ms };
-        let winner = entry_of(self.ask(name, call).await);
+        let winner = entry_of(self.wait(name, call).await);
         let key = winner.name.rsplit('/').next();
         let reader = race.readers.into_iter().find(|(own, _)| Some(&**own) == key);
         self.result(winner, |json| reader.expect("the winner is a candidate").1(json)).await

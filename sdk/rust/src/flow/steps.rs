@@ -3,27 +3,23 @@
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
 use dtask_core::limits::STOP_GRACE;
-use dtask_core::spec::durable::Fingerprint;
+use dtask_core::spec::durable::StepInput;
 use dtask_core::spec::error_class;
 use dtask_core::worker::durable::{Answer, Call, Replay, StepRetries};
 use dtask_worker::TaskError;
 use futures_util::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::attempt::stopped;
-use super::{Flow, entry_of, fingerprint, millis};
+use super::{Flow, Input, entry_of, millis};
 use crate::error::TIMED_OUT;
 use crate::middleware::attempt::panicked;
 use crate::{Context, Failure, json, time};
 
-/// The start of a step without an input is recorded after this time, so a quick one needs one write.
-const QUICK_STEP: Duration = Duration::from_millis(10);
-
-/// The argument of a step's body.
+/// The second argument of a step's body.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StepContext {
@@ -41,7 +37,6 @@ pub struct StepOptions {
     retries: Option<u32>,
     retry_delay: Option<Duration>,
     timeout: Option<Duration>,
-    input: Fingerprint,
 }
 
 impl StepOptions {
@@ -64,65 +59,77 @@ impl StepOptions {
 
     /// Limits each try. The step's context is then cancelled, the body's future is dropped at most
     /// 5 seconds later, and the try counts as a retryable failure.
+    ///
+    /// The try ends only once every clone of that context is dropped. Move one into any work that
+    /// the body spawns, so that the work cannot overlap the next try.
     pub const fn timeout(self, span: Duration) -> Self {
         Self { timeout: Some(span), ..self }
-    }
-
-    /// Records a hash of the item that the step works on, so that a replay cannot take the result
-    /// of another step with the same name. A value that cannot be serialized is not compared.
-    pub fn input(self, value: impl Serialize) -> Self {
-        Self {
-            input: json::to_vec(&value).map_or(Fingerprint::NONE, |it| fingerprint(&it)),
-            ..self
-        }
     }
 }
 
 impl Flow {
-    /// Runs `body` unless its result is recorded, and returns the recorded result, which can have
-    /// up to 4 MiB as JSON. A panic or a retryable failure ends the attempt, and the retry runs
-    /// `body` again.
+    /// Runs `body` with a clone of `input` unless its result is recorded, and returns the recorded
+    /// result, which can have up to 4 MiB as JSON. A panic or a retryable failure ends the attempt,
+    /// and the retry runs `body` again.
     ///
-    /// A replay cannot compare the values that `body` uses, and logs one warning about that. To
-    /// avoid it, name them in [`StepOptions::input`], or use [`Flow::any_input`].
+    /// `body` is an `async fn`, or a closure that captures nothing and returns an `async move`
+    /// block. It gets data from its run only through `input`, whose JSON a replay compares. For a
+    /// connection pool or a client, use [`Context::resource`].
+    ///
+    /// ```no_run
+    /// # async fn pay_all(mut flow: dtask::Flow, rows: Vec<u32>) -> Result<(), dtask::Failure> {
+    /// for row in rows {
+    ///     flow.step("pay", row, |row, _| async move { Ok(row) }).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The compiler refuses a captured variable:
+    ///
+    /// ```compile_fail,E0308
+    /// # async fn pay_all(mut flow: dtask::Flow, rows: Vec<u32>) -> Result<(), dtask::Failure> {
+    /// for row in rows {
+    ///     flow.step("pay", (), |(), _| async move { Ok(row) }).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The run diverges if `input` cannot be serialized. It fails if `body` changes the caller's
+    /// value, for example through a `Mutex`, because a replay would lose that change.
     ///
     /// # Errors
     /// The recorded failure, if `body` has returned [`Failure::for_good`].
-    pub async fn step<T, F>(
+    pub async fn step<I, T, F>(
         &mut self,
         name: &str,
-        body: impl FnOnce(StepContext) -> F,
+        input: I,
+        body: fn(I, StepContext) -> F,
     ) -> Result<T, Failure>
     where
+        I: Serialize + Clone,
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, Failure>>,
     {
-        let answer = match self.begin_step(name, Fingerprint::NONE).await {
-            Answer::RunStep(full) => self.try_step(&full, StepOptions::new(), body).await,
-            recorded => recorded,
-        };
-        self.result(entry_of(answer), json::read).await
+        self.run_step(name, StepOptions::new(), input, body).await
     }
 
-    /// Like [`Flow::step`], with its own retries, timeout or input.
+    /// Like [`Flow::step`], with its own retries or timeout.
     ///
     /// # Errors
     /// The recorded failure, after [`Failure::for_good`] or the last of [`StepOptions::retries`].
-    pub async fn step_with<T, F>(
+    pub async fn step_with<I, T, F>(
         &mut self,
         name: &str,
         options: StepOptions,
-        body: impl Fn(StepContext) -> F,
+        input: I,
+        body: fn(I, StepContext) -> F,
     ) -> Result<T, Failure>
     where
+        I: Serialize + Clone,
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, Failure>>,
     {
-        let mut answer = self.begin_step(name, options.input).await;
-        while let Answer::RunStep(full) = answer {
-            answer = self.try_step(&full, options, &body).await;
-        }
-        self.result(entry_of(answer), json::read).await
+        self.run_step(name, options, input, body).await
     }
 
     /// Returns the worker's time in whole milliseconds, and records it as a step named `now`.
@@ -138,71 +145,55 @@ impl Flow {
 
     /// A step that records `value`.
     async fn constant<T: Serialize + DeserializeOwned>(&self, name: &str, value: T) -> T {
-        let mut answer =
-            self.ask(name, Call::Step { name: name.into(), input: Fingerprint::NONE }).await;
+        let call = Call::Step { name: name.into(), input: StepInput::ANY };
+        let mut answer = self.ask(name, call).await;
         if let Answer::RunStep(_) = answer {
             let value = self.encode(name, value).await;
-            answer = self.end_step(name, false, value, "").await;
+            answer = self.ask(name, Call::EndStep { failed: false, value }).await;
         }
         self.or_halt(name, json::read(&entry_of(answer).value)).await
     }
 
-    async fn begin_step(&self, name: &str, input: Fingerprint) -> Answer {
-        let input = if self.any_input { Fingerprint::NONE } else { input };
-        let answer = self.ask(name, Call::Step { name: name.into(), input }).await;
-        if input != Fingerprint::NONE || self.any_input {
-            return answer;
-        }
-        let advice =
-            "pass the item to `StepOptions::input`, or use `Flow::any_input` if there is none";
-        self.attempt.warn_of_hidden_input(name, advice).await;
-        if self.attempt.is_ambiguous(&answer) {
-            let warning = format!(
-                "several steps are named `{name}`, and a replay tells them apart only by their \
-                 order; pass the item to `StepOptions::input`, or use \
-                 `Flow::any_input` if the order cannot change"
-            );
-            self.attempt.warn(name, &warning).await;
-        }
-        answer
-    }
-
-    /// Runs the body of the step with this full name. Returns its entry, or asks for another try.
-    async fn try_step<T: Serialize, F: Future<Output = Result<T, Failure>>>(
+    pub(super) async fn run_step<I, T, F>(
         &self,
         name: &str,
         options: StepOptions,
-        body: impl FnOnce(StepContext) -> F,
-    ) -> Answer {
-        let run = AssertUnwindSafe(self.run_body(name, options.timeout, body)).catch_unwind();
-        // Boxed, because each layer of futures would otherwise hold a copy of the body's.
-        let mut run = Box::pin(run);
-        let record_start = || {
-            Box::pin(
-                self.attempt.record_start(options.retries.is_some(), self.context.cancellation()),
-            )
-        };
-        let recorded_run = async {
-            if options.input != Fingerprint::NONE && !record_start().await {
-                return self.attempt.halt(stopped()).await;
-            }
-            let ended = match timeout(QUICK_STEP, &mut run).await {
-                Ok(ended) => ended,
-                Err(_) => tokio::join!(run, record_start()).0,
+        input: I,
+        mut body: impl FnMut(I, StepContext) -> F,
+    ) -> Result<T, Failure>
+    where
+        I: Serialize + Clone,
+        T: Serialize + DeserializeOwned,
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let input = Input::new(self, name, input).await;
+        // The run is suspended between the tries.
+        if options.retries.is_some_and(|count| count > 0) {
+            self.attempt.check_wait(name).await;
+        }
+        let call = Call::Step { name: name.into(), input: input.of_step() };
+        let mut answer = self.ask(name, call).await;
+        while let Answer::RunStep(full) = answer {
+            self.attempt.record_start(&full, self.context.cancellation()).await;
+            let run = self.run_body(&full, options.timeout, input.value(), &mut body);
+            // Boxed, because each layer of futures would otherwise hold a copy of the body's.
+            let run = Box::pin(AssertUnwindSafe(run).catch_unwind());
+            let ended = self.attempt.complete(&full, run).await;
+            let ended = ended.unwrap_or_else(|panic| Err(panicked(&*panic)));
+            input.check_unchanged().await;
+            answer = match ended {
+                Ok(result) => {
+                    let value = self.encode(&full, result).await;
+                    self.ask(&full, Call::HoldResult(value)).await
+                }
+                Err(failure) => self.fail_try(&full, options, failure).await,
             };
-            if !matches!(ended, Ok(Ok(_))) {
-                record_start().await;
-            }
-            ended
-        };
-        let failure = match self.attempt.complete(name, recorded_run).await {
-            Ok(Ok(result)) => {
-                let value = self.encode(name, result).await;
-                return self.end_step(name, false, value, "").await;
-            }
-            Ok(Err(failure)) => failure,
-            Err(panic) => panicked(&*panic),
-        };
+        }
+        self.result(entry_of(answer), json::read).await
+    }
+
+    /// Ends a failed try of the step with this full name. Returns its entry, or asks for another.
+    async fn fail_try(&self, name: &str, options: StepOptions, failure: Failure) -> Answer {
         if failure.is_retryable() {
             let Some(retries) = options.retries.filter(|_| failure.requested_delay().is_none())
             else {
@@ -218,44 +209,42 @@ impl Flow {
                 return self.ask(name, retry).await;
             }
         }
-        self.end_step(name, true, failure.error.message.into(), failure.error.class).await
+        // The function must see the class that a replay will read.
+        let class = error_class::bounded(failure.error.class);
+        let end = Call::EndStep { failed: true, value: failure.error.message.into() };
+        let answer = self.attempt.ask(name, end, class, self.context.cancellation()).await;
+        Answer::Return(entry_of(answer).with_error_class(class))
     }
 
-    async fn run_body<T, F: Future<Output = Result<T, Failure>>>(
+    async fn run_body<I, T, F: Future<Output = Result<T, Failure>>>(
         &self,
         name: &str,
         limit: Option<Duration>,
-        body: impl FnOnce(StepContext) -> F,
+        input: I,
+        body: impl FnOnce(I, StepContext) -> F,
     ) -> Result<T, Failure> {
         let kept_run = self.attempt.read(Replay::kept_key_run).flatten();
         let idempotency_key = self.context.idempotency_key(name, kept_run);
         let Some(limit) = limit else {
-            return body(StepContext { idempotency_key, context: self.context.clone() }).await;
+            let context = self.context.clone();
+            return body(input, StepContext { idempotency_key, context }).await;
         };
-        let (context, started) = (self.context.for_part(), Instant::now());
-        let mut running = Box::pin(body(StepContext { idempotency_key, context: context.clone() }));
+        let (clones, in_use) = watch::channel(());
+        let (context, started) = (self.context.for_part(in_use), Instant::now());
+        let stop = context.cancellation().clone();
+        let mut running = Box::pin(body(input, StepContext { idempotency_key, context }));
         // A body that blocks its thread can return late without being interrupted.
         let has_ended = match timeout(limit, &mut running).await {
             Ok(result) if started.elapsed() <= limit => return result,
             late => late.is_ok(),
         };
-        context.cancellation().cancel();
-        if !has_ended && timeout(STOP_GRACE, running).await.is_err() {
-            let warning = format!(
-                "the step `{name}` was dropped after its timeout, but work that it has spawned may \
-                 still be running; make it return when its context is cancelled"
-            );
-            self.attempt.warn(name, &warning).await;
+        stop.cancel();
+        if !has_ended {
+            let _late = timeout(STOP_GRACE, &mut running).await;
         }
+        drop(running);
+        clones.closed().await;
         let error = format!("the step `{name}` timed out after {limit:?}");
         Err(Failure::of_type(TIMED_OUT, TaskError::retry(error)))
-    }
-
-    async fn end_step(&self, name: &str, failed: bool, value: Bytes, class: &str) -> Answer {
-        // The function must see the class that a replay will read.
-        let class = error_class::bounded(class);
-        let end = Call::EndStep { failed, value };
-        let answer = self.attempt.ask(name, end, class, self.context.cancellation()).await;
-        Answer::Return(entry_of(answer).with_error_class(class))
     }
 }

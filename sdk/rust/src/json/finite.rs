@@ -1,4 +1,8 @@
 //! A serializer that refuses NaN and infinity, which `serde_json` would silently write as `null`.
+//! It also sorts each `HashSet`, whose random order would give a replay another fingerprint.
+
+use std::any::type_name;
+use std::collections::HashSet;
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
@@ -9,6 +13,15 @@ pub(super) struct Finite<T>(pub(super) T);
 impl<T: Serialize + ?Sized> Serialize for Finite<&T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.serialize(Finite(serializer))
+    }
+}
+
+/// Like [`Finite`], for a value that it owns.
+struct Item<T>(T);
+
+impl<T: Serialize> Serialize for Item<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Finite(&self.0).serialize(serializer)
     }
 }
 
@@ -82,6 +95,16 @@ type Name = &'static str;
 impl<S: Serializer> Serializer for Finite<S> {
     type Ok = S::Ok;
     type Error = S::Error;
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<S::Ok, S::Error> {
+        // Serde has no sets, so only the name of the collection's type can identify one.
+        if !type_name::<I>().starts_with(type_name::<&HashSet<()>>().trim_end_matches("()>")) {
+            return self.0.collect_seq(items.into_iter().map(Item));
+        }
+        let mut items = Vec::from_iter(items.into_iter().map(Item));
+        items.sort_by_cached_key(|item| serde_json::to_vec(item).ok());
+        self.0.collect_seq(items)
+    }
 
     floats! {
         serialize_f32(f32);

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::context::Resource;
 use crate::json::{read, to_vec};
 use crate::{Context, Failure};
 
@@ -94,6 +95,14 @@ impl ErasedHandler {
                 Output::new(&result)
             })
         }))
+    }
+
+    pub(crate) fn with_resources(self, resources: &[Resource]) -> Self {
+        if resources.is_empty() {
+            return self;
+        }
+        let resources = Arc::<[Resource]>::from(resources);
+        Self(Arc::new(move |context| (self.0)(context.with_resources(resources.clone()))))
     }
 
     /// Runs one attempt, and converts a panic into a failure.

@@ -1,6 +1,7 @@
 //! Durable functions against a real scheduler. The conformance suite checks the rules for replay.
 
 mod calls;
+mod inputs;
 
 use std::future::pending;
 use std::ops::ControlFlow;
@@ -15,7 +16,10 @@ use tokio::sync::Notify;
 use super::{HALVE, HOUR, NEW_YEAR, halve};
 use crate::middleware::Output;
 use crate::testing::{Inline, Scheduler};
-use crate::{DurableTask, Error, ErrorKind, Failure, Flow, Race, Task, Worker, Workflow};
+use crate::{
+    DurableTask, Error, ErrorKind, Failure, Flow, Race, StepContext, StepOptions, Task, Worker,
+    Workflow,
+};
 
 const MAIN: DurableTask<u32, String> = DurableTask::new("main");
 const NOTE: Task<String> = Task::new("note");
@@ -35,6 +39,15 @@ impl Effects {
     fn all(&self) -> Vec<String> {
         self.0.lock().expect("no panic").clone()
     }
+
+    fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().expect("no panic"))
+    }
+}
+
+/// A step's body that has the effect `name`, and returns how often that has happened.
+async fn effect(name: &str, step: StepContext) -> Result<usize, Failure> {
+    Ok(step.context.resource::<Effects>()?.add(name))
 }
 
 fn worker<F>(
@@ -45,6 +58,7 @@ where
 {
     let [effects, of_main, of_note] = std::array::repeat(Effects::default());
     let worker = Worker::new()
+        .resource(effects.clone())
         .handle_durable(MAIN, move |number, flow| function(number, flow, of_main.clone()))
         .handle(HALVE, halve)
         .handle(NOTE, move |text, _| {
@@ -52,6 +66,19 @@ where
             async { Ok(()) }
         });
     (worker, effects)
+}
+
+/// Also returns the errors of the worker's attempts.
+fn with_errors(worker: Worker) -> (Worker, Effects) {
+    let [errors, seen] = std::array::repeat(Effects::default());
+    let worker = worker.middleware(move |_, next| {
+        let seen = seen.clone();
+        next.run().inspect(move |outcome| match outcome {
+            Err(failure) if failure.requested_delay().is_none() => _ = seen.add(failure.message()),
+            _ => {}
+        })
+    });
+    (worker, errors)
 }
 
 /// Runs a task with the id `mainNUMBER` for a day, and returns its result or its error.
@@ -70,16 +97,17 @@ async fn finish(kit: &Scheduler, number: u32) -> Result<String, Error> {
 
 #[tokio::test]
 async fn steps_run_once_across_waits_and_iterations() -> Result<(), Error> {
-    let (worker, effects) = worker(async |months, mut flow: Flow, effects: Effects| {
+    let (worker, effects) = worker(async |months, mut flow: Flow, _| {
         let user: String = flow.event("user", None).await?;
-        let paid = flow.repeat("month", 0, async |paid: u32, mut flow: Flow| {
-            flow.step("charge", async |_| Ok(effects.add(&user))).await?;
-            flow.sleep("pause", HOUR).await;
-            Ok(match paid + 1 {
-                paid if paid < months => ControlFlow::Continue(paid),
-                paid => ControlFlow::Break(paid),
-            })
-        });
+        let paid =
+            flow.repeat("month", (&user, months), 0, |(user, months), paid, mut flow| async move {
+                flow.step("charge", user.as_str(), effect).await?;
+                flow.sleep("pause", HOUR).await;
+                Ok(match paid + 1 {
+                    paid if paid < months => ControlFlow::Continue(paid),
+                    paid => ControlFlow::Break(paid),
+                })
+            });
         Ok(format!("{user} paid {}", paid.await?))
     });
     let kit = Scheduler::start(NEW_YEAR, worker.slots(1)).await?;
@@ -95,11 +123,13 @@ async fn steps_run_once_across_waits_and_iterations() -> Result<(), Error> {
 
 #[tokio::test]
 async fn retryable_error_or_panic_of_a_step_cannot_be_swallowed() -> Result<(), Error> {
-    let (worker, effects) = worker(async |_, mut flow: Flow, effects: Effects| {
-        let key = flow.step("flaky", async |step| match effects.add(&step.idempotency_key) {
-            1 => Err("try again".into()),
-            2 => panic!("try once more"),
-            _ => Ok(step.idempotency_key),
+    let (worker, effects) = worker(async |_, mut flow: Flow, _| {
+        let key = flow.step("flaky", (), |(), step| async move {
+            match effect(&step.idempotency_key, step.clone()).await? {
+                1 => Err("try again".into()),
+                2 => panic!("try once more"),
+                _ => Ok(step.idempotency_key),
+            }
         });
         Ok(key.await.unwrap_or_else(|_| "swallowed".to_owned()))
     });
@@ -115,7 +145,7 @@ async fn recorded_error_that_is_passed_on_fails_the_run_and_compensates() -> Res
         flow.undo("first", NOTE.with(format!("first{case}"))).await;
         flow.undo("second", NOTE.with(format!("second{case}"))).await;
         let failed = match case {
-            0 => flow.step("pay", async |_| Err(Failure::for_good("declined"))).await,
+            0 => flow.step("pay", (), |(), _| async { Err(Failure::for_good("declined")) }).await,
             1 => flow.event("approval", Some(HOUR)).await,
             _ => flow.call("half", HALVE.with(3).retries(0)).await,
         };
@@ -171,24 +201,23 @@ async fn children_maps_and_races_return_typed_results() -> Result<(), Error> {
 
 #[tokio::test]
 async fn dropped_call_fails_the_run_and_nothing_runs_after_it() -> Result<(), Error> {
-    let (worker, effects) = worker(async |case, mut flow: Flow, effects: Effects| {
+    let (worker, effects) = worker(async |case, mut flow: Flow, _| {
         let dropped = match case {
             0 | 1 => {
-                let step = flow.step::<(), _>("slow", |_| pending());
+                let step = flow.step::<_, usize, _>("slow", (), |(), _| pending());
                 tokio::time::timeout(Duration::from_millis(1), step).await.ok()
             }
             // The write is in flight.
-            2 => flow.step("slow", async |_| Ok(())).now_or_never(),
-            _ => flow.repeat("slow", (), |(), _| pending()).now_or_never(),
+            _ => flow.step("slow", "slow", effect).now_or_never(),
         };
         assert!(dropped.is_none());
         if case > 0 {
-            flow.step("later", async |_| Ok(effects.add("later"))).await?;
+            flow.step("later", "later", effect).await?;
         }
         Ok("a wrong result".to_owned())
     });
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
-    for case in 0..4 {
+    for case in 0..3 {
         let error = outcome(&kit, case).await?;
         assert!(error.contains("the call `slow` was dropped before it finished"), "{error}");
     }
@@ -201,7 +230,7 @@ async fn invalid_value_or_child_fails_the_run_even_if_errors_are_ignored() -> Re
     let (worker, _) = worker(async |case, mut flow: Flow, _| {
         let workflow = Workflow::new().step("a", &[], HALVE.with(2));
         let _ignored = match case {
-            0 => flow.step("a", async |_| Ok(f64::NAN)).await.map(|_| 0),
+            0 => flow.step("a", (), |(), _| async { Ok(f64::NAN) }).await.map(|_| 0),
             1 => flow.call("a", Task::new("halve").with(f64::INFINITY)).await,
             2 => flow.call("a", HALVE.with(2).delay(HOUR)).await,
             3 => flow.call("a", workflow.returning()).await,
@@ -300,14 +329,14 @@ async fn middleware_sees_waits_and_divergences_but_cannot_replace_them() -> Resu
 #[tokio::test]
 async fn retry_reuses_the_journal_but_not_the_result_of_a_stopped_step() -> Result<(), Error> {
     static STARTED: Notify = Notify::const_new();
-    let (worker, _) = worker(async |_, mut flow: Flow, effects: Effects| {
-        let a = flow.step("a", async |_| Ok(effects.add("a"))).await?;
-        let b = flow.step("b", async |step| {
+    let (worker, _) = worker(async |_, mut flow: Flow, _| {
+        let a = flow.step("a", "a", effect).await?;
+        let b = flow.step("b", (), |(), step| async move {
             if step.context.run() == 1 {
                 STARTED.notify_one();
                 step.context.cancellation().cancelled().await;
             }
-            Ok(effects.add("b"))
+            effect("b", step).await
         });
         Ok(format!("{a} {}", b.await?))
     });

@@ -63,8 +63,10 @@ async fn durable_function_sees_the_same_classes_in_each_replay() -> Result<(), E
     const MAIN: DurableTask<(), Vec<Option<String>>> = DurableTask::new("main");
     let worker = worker().0.handle_durable(MAIN, async |(), mut flow: Flow| {
         let class = |it: Result<u32, Failure>| Some(it.err()?.cause_class()?.to_owned());
-        let step = class(flow.step("step", async |_| "x".parse().map_err(Failure::for_good)).await);
-        let first_seen = flow.step("seen", async |_| Ok(step.clone())).await?;
+        let step =
+            flow.step("step", "x", |it, _| async move { it.parse().map_err(Failure::for_good) });
+        let step = class(step.await);
+        let first_seen = flow.step("seen", step.clone(), |class, _| async { Ok(class) }).await?;
         let child = class(flow.call("child", PARSE.with("x".to_owned()).retries(0)).await);
         Ok(vec![first_seen, step, child])
     });

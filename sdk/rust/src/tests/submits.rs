@@ -95,14 +95,30 @@ async fn text_of_a_result_keeps_its_digits_and_has_no_quotes() -> Result<(), Err
     Ok(())
 }
 
-#[test]
-fn only_a_command_result_of_the_largest_size_counts_as_cut() {
+#[tokio::test]
+async fn result_that_may_be_the_end_of_a_command_output_is_refused() -> Result<(), Error> {
+    let print = |task_type| Task::<usize, String>::new(task_type);
+    let lines = async |count, _| Ok("\n".repeat(count));
+    const MAIN: crate::DurableTask<usize, String> = crate::DurableTask::new("main");
+    let worker = Worker::new().handle(print("exec"), lines).handle(print("other"), lines);
+    let worker = worker.handle_durable(MAIN, move |count, mut flow| async move {
+        Ok(flow.call("child", print("exec").with(count)).await.unwrap_or_default())
+    });
+    let kit = Scheduler::start(NEW_YEAR, worker).await?;
+    let client = kit.client();
     for (task_type, bytes, is_cut) in
         [("other", 65_535, false), ("exec", 65_534, false), ("exec", 65_535, true)]
     {
-        let stored = format!("{:?}", "\n".repeat(bytes));
-        assert_eq!(crate::warnings::is_cut(task_type, stored.as_bytes()), is_cut);
+        let task = client.submit(print(task_type).with(bytes)).await?;
+        for read in [task.result().await, client.result_text(task.id()).await] {
+            let read = read.map(|text| text.len()).map_err(|error| error.reason().to_owned());
+            assert_eq!(read, if is_cut { Err("RESULT_INEXACT".to_owned()) } else { Ok(bytes) });
+        }
     }
+    let parent = client.submit(MAIN.with(65_535)).await?;
+    let error = parent.result().await.map(drop).expect_err("the child's result is cut");
+    assert!(error.to_string().contains("only the last 64 KiB"), "{error}");
+    Ok(())
 }
 
 #[test]

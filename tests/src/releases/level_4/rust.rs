@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dtask::{Call, DurableTask, Failure, Flow, Race, StepOptions, Task, Worker};
+use dtask::{Call, DurableTask, Failure, Flow, Race, StepContext, StepOptions, Task, Worker};
 
 use super::{Deployment, expect_repeated_key, until_step_waits};
 use crate::releases::level_3::{durable, effects, expect_effects, until_waiting};
@@ -87,11 +87,11 @@ fn with_worker(
     wait: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     let handlers = Handlers { effects: site.path("data/effects"), is_upgraded };
-    let flows = handlers.clone();
     let worker = Worker::new()
         .servers(site.ids().map(|id| site.grpc(id)))
         .queue(QUEUE)
-        .handle_durable(FLOW, move |name, flow| flows.clone().run(name, flow))
+        .resource(handlers.clone())
+        .handle_durable(FLOW, run)
         .handle(EFFECT, move |line, context| ready(handlers.record(context.task_id(), line)));
     let worker = if is_upgraded { worker.queue(HELD) } else { worker };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -113,105 +113,107 @@ struct Handlers {
     is_upgraded: bool,
 }
 
-impl Handlers {
-    async fn run(self, name: String, mut flow: Flow) -> Result<(), Failure> {
-        let last = match name.as_str() {
-            "settled" => self.settled(&mut flow).await?,
-            "sleeping" => {
-                self.step(&mut flow, "before").await?;
-                flow.sleep("night", Duration::from_secs(12 * 3600)).await;
-                "after".to_owned()
-            }
-            "looping" => format!("next {}", self.months(&mut flow, 1, Some(2)).await?),
-            "mapping" => {
-                let items = ["a", "b"].map(|item| effect(item, HELD).key("items"));
-                format!("got {}", flow.map("items", items).await?.join("+"))
-            }
-            "racing" => {
-                self.step(&mut flow, "before").await?;
-                let race = Race::new().event("go", |value: String| value);
-                let race = race.task("slow", effect("slow", "unserved"), |result| result);
-                format!("got {}", flow.first("race", race).await?)
-            }
-            "saga" => {
-                flow.undo("refund", effect("refund", QUEUE)).await;
-                self.step(&mut flow, "charge").await?;
-                flow.undo("unhold", effect("unhold", QUEUE)).await;
-                flow.release("unhold").await;
-                flow.event("go", None).await?
-            }
-            "retrying" => {
-                let options = StepOptions::new().retries(1).retry_delay(Duration::from_secs(300));
-                self.use_key(&mut flow, options).await?;
-                "after".to_owned()
-            }
-            "keyed" => {
-                self.use_key(&mut flow, StepOptions::new()).await?;
-                flow.event("early", None).await?
-            }
-            _ => return Err(Failure::for_good(format!("there is no function {name}"))),
-        };
-        self.step(&mut flow, &last).await.map(drop)
-    }
+async fn run(name: String, mut flow: Flow) -> Result<(), Failure> {
+    let last = match name.as_str() {
+        "settled" => settled(&mut flow).await?,
+        "sleeping" => {
+            step(&mut flow, "before").await?;
+            flow.sleep("night", Duration::from_secs(12 * 3600)).await;
+            "after".to_owned()
+        }
+        "looping" => format!("next {}", months(&mut flow, 1, Some(2)).await?),
+        "mapping" => {
+            let items = ["a", "b"].map(|item| effect(item, HELD).key("items"));
+            format!("got {}", flow.map("items", items).await?.join("+"))
+        }
+        "racing" => {
+            step(&mut flow, "before").await?;
+            let race = Race::new().event("go", |value: String| value);
+            let race = race.task("slow", effect("slow", "unserved"), |result| result);
+            format!("got {}", flow.first("race", race).await?)
+        }
+        "saga" => {
+            flow.undo("refund", effect("refund", QUEUE)).await;
+            step(&mut flow, "charge").await?;
+            flow.undo("unhold", effect("unhold", QUEUE)).await;
+            flow.release("unhold").await;
+            flow.event("go", None).await?
+        }
+        "retrying" => {
+            let options = StepOptions::new().retries(1).retry_delay(Duration::from_secs(300));
+            use_key(&mut flow, options).await?;
+            "after".to_owned()
+        }
+        "keyed" => {
+            use_key(&mut flow, StepOptions::new()).await?;
+            flow.event("early", None).await?
+        }
+        _ => return Err(Failure::for_good(format!("there is no function {name}"))),
+    };
+    step(&mut flow, &last).await.map(drop)
+}
 
-    /// Makes each kind of call, waits for `go`, and returns all results.
-    async fn settled(&self, flow: &mut Flow) -> Result<String, Failure> {
-        let now = flow.now().await.duration_since(std::time::UNIX_EPOCH)?.as_millis();
-        let stamp = format!("{now}/{}", flow.uuid().await);
-        self.step(flow, &stamp).await?;
-        let check = flow.step("check", |_| ready(Err(Failure::for_good("declined")))).await;
-        let check: String = check.unwrap_or_else(|failure| failure.message().to_owned());
-        flow.sleep("nap", Duration::from_millis(1)).await;
-        let approver: String = flow.event("approval", None).await?;
-        let never = flow.event::<String>("never", Some(Duration::from_millis(1))).await;
-        let is_late = never.is_err_and(|failure| failure.is_timeout());
-        let is_new = flow.changed("scan").await;
-        let months = self.months(flow, 2, None).await?;
-        let child = flow.start("child", effect("child", QUEUE)).await;
-        let (id, result) = (child.id()?.to_owned(), flow.join(&child).await?);
-        let is_broken = flow.call("broken", effect("broken", QUEUE)).await.is_err();
-        let items = ["a", "b"].map(|item| effect(item, QUEUE).key("items"));
-        let items = flow.map("items", items).await?.join("+");
-        let race = Race::new().task("fast", effect("fast", QUEUE), |result| result);
-        let race = race.task("slow", effect("slow", "unserved"), |result| result);
-        let winner = flow.first("race", race).await?;
-        flow.undo("unused", effect("unused", QUEUE)).await;
-        let go: String = flow.event("go", None).await?;
-        Ok(format!(
-            "{stamp} {check} {approver} {is_late} {is_new} {months} {id} {result} {is_broken} \
+/// Makes each kind of call, waits for `go`, and returns all results.
+async fn settled(flow: &mut Flow) -> Result<String, Failure> {
+    let now = flow.now().await.duration_since(std::time::UNIX_EPOCH)?.as_millis();
+    let stamp = format!("{now}/{}", flow.uuid().await);
+    step(flow, &stamp).await?;
+    let check = flow.step("check", (), |(), _| ready(Err(Failure::for_good("declined")))).await;
+    let check: String = check.unwrap_or_else(|failure| failure.message().to_owned());
+    flow.sleep("nap", Duration::from_millis(1)).await;
+    let approver: String = flow.event("approval", None).await?;
+    let never = flow.event::<String>("never", Some(Duration::from_millis(1))).await;
+    let is_late = never.is_err_and(|failure| failure.is_timeout());
+    let is_new = flow.changed("scan").await;
+    let months = months(flow, 2, None).await?;
+    let child = flow.start("child", effect("child", QUEUE)).await;
+    let (id, result) = (child.id()?.to_owned(), flow.join(&child).await?);
+    let is_broken = flow.call("broken", effect("broken", QUEUE)).await.is_err();
+    let items = ["a", "b"].map(|item| effect(item, QUEUE).key("items"));
+    let items = flow.map("items", items).await?.join("+");
+    let race = Race::new().task("fast", effect("fast", QUEUE), |result| result);
+    let race = race.task("slow", effect("slow", "unserved"), |result| result);
+    let winner = flow.first("race", race).await?;
+    flow.undo("unused", effect("unused", QUEUE)).await;
+    let go: String = flow.event("go", None).await?;
+    Ok(format!(
+        "{stamp} {check} {approver} {is_late} {is_new} {months} {id} {result} {is_broken} \
              {items} {winner} {go}"
-        ))
-    }
+    ))
+}
 
-    /// Loops from the month `first` to 3, and waits for `go` in the month `waits`.
-    async fn months(&self, flow: &mut Flow, first: u8, waits: Option<u8>) -> Result<u8, Failure> {
-        let body = |month: u8, mut flow: Flow| async move {
-            self.step(&mut flow, &format!("month-{month}")).await?;
-            if waits == Some(month) {
-                flow.event::<String>("go", None).await?;
-            }
-            Ok(if month == 3 { ControlFlow::Break(4) } else { ControlFlow::Continue(month + 1) })
-        };
-        flow.repeat("month", first, body).await
-    }
+/// Loops from the month `first` to 3, and waits for `go` in the month `waits`.
+async fn months(flow: &mut Flow, first: u8, waits: Option<u8>) -> Result<u8, Failure> {
+    let body = |waits: Option<u8>, month: u8, mut flow: Flow| async move {
+        step(&mut flow, &format!("month-{month}")).await?;
+        if waits == Some(month) {
+            flow.event::<String>("go", None).await?;
+        }
+        Ok(if month == 3 { ControlFlow::Break(4) } else { ControlFlow::Continue(month + 1) })
+    };
+    flow.repeat("month", waits, first, body).await
+}
 
-    /// Runs a step, and then one that records its idempotency key and fails under the release.
-    async fn use_key(&self, flow: &mut Flow, options: StepOptions) -> Result<(), Failure> {
-        self.step(flow, "before").await?;
-        let body = |step: dtask::StepContext| async move {
-            self.record(step.context.task_id(), step.idempotency_key.clone())?;
-            if self.is_upgraded { Ok(()) } else { Err(std::fmt::Error.into()) }
-        };
-        flow.step_with("pay", options.input("order"), body).await
-    }
+/// Runs a step, and then one that records its idempotency key and fails under the release.
+async fn use_key(flow: &mut Flow, options: StepOptions) -> Result<(), Failure> {
+    step(flow, "before").await?;
+    let body = |_: &'static str, step: StepContext| async move {
+        let handlers: &Handlers = step.context.resource()?;
+        handlers.record(step.context.task_id(), step.idempotency_key)?;
+        if handlers.is_upgraded { Ok(()) } else { Err(std::fmt::Error.into()) }
+    };
+    flow.step_with("pay", options, "order", body).await
+}
 
-    /// A step that records `line`. All have one name, so a replay must compare their inputs.
-    async fn step(&self, flow: &mut Flow, line: &str) -> Result<String, Failure> {
-        let body =
-            |step: dtask::StepContext| ready(self.record(step.context.task_id(), line.to_owned()));
-        flow.step_with("effect", StepOptions::new().input(line), body).await
-    }
+/// A step that records `line`. All have one name, so a replay must compare their inputs.
+async fn step(flow: &mut Flow, line: &str) -> Result<String, Failure> {
+    let effect = flow.step("effect", line, |line, step| async move {
+        step.context.resource::<Handlers>()?.record(step.context.task_id(), line.to_owned())
+    });
+    effect.await
+}
 
+impl Handlers {
     /// Appends a line to the effects of a task, or of the task that started it.
     fn record(&self, task: &str, line: String) -> Result<String, Failure> {
         let file = self.effects.join(task.split_once('~').map_or(task, |(root, _)| root));

@@ -1,15 +1,13 @@
-//! The options, inputs and warnings of a durable function's calls.
-
-use std::collections::HashMap;
+//! The options of a durable function's calls, and the times at which they are recorded.
 
 use super::*;
-use crate::StepOptions;
 use crate::options::Missed;
 
 #[tokio::test]
 async fn error_panic_and_timeout_each_use_a_retry_of_the_step() -> Result<(), Error> {
     let (worker, effects) = worker(async |_, mut flow: Flow, effects: Effects| {
         let options = StepOptions::new().retries(2).timeout(Duration::from_millis(50));
+        let mut flow = flow.any_input();
         let flaky = flow.step_with("flaky", options, async |step| match effects.add("try") {
             1 => Err("try again".into()),
             2 => panic!("try once more"),
@@ -27,69 +25,62 @@ async fn error_panic_and_timeout_each_use_a_retry_of_the_step() -> Result<(), Er
 }
 
 #[tokio::test]
-async fn repeated_steps_compare_their_input_or_warn_that_they_have_none() -> Result<(), Error> {
-    let (worker, _) = worker(async |case, mut flow: Flow, _| {
-        let attempt = flow.context().attempt();
-        for row in 0..2 {
-            let options = match case {
-                0 => StepOptions::new(),
-                1 => StepOptions::new().input((0..20).zip(row..).collect::<HashMap<u8, u8>>()),
-                _ => StepOptions::new().input(attempt == 2),
-            };
-            flow.step_with("pay", options, async |_| Ok(())).await?;
-            flow.any_input().undo("refund", NOTE.with(attempt.to_string())).await;
-        }
-        flow.sleep("nap", HOUR).await;
-        Ok(attempt.to_string())
+async fn work_that_a_timed_out_step_has_spawned_ends_before_the_retry() -> Result<(), Error> {
+    let (worker, effects) = worker(async |_, mut flow: Flow, _| {
+        let options = StepOptions::new().retries(1).retry_delay(Duration::ZERO);
+        let options = options.timeout(Duration::from_millis(20));
+        let pay = flow.step_with("pay", options, (), |(), step| async move {
+            if effect("start", step.clone()).await? == 1 {
+                let stop = step.context.cancellation().clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(Duration::from_millis(150)).await;
+                    assert!(effect("write", step).await.is_ok());
+                });
+                stop.cancelled().await;
+            }
+            Ok("paid".to_owned())
+        });
+        pay.await
     });
-    let kit = Scheduler::start(NEW_YEAR, worker).await?;
-    for (case, attempts) in [(0, "2"), (1, "2"), (2, "3")] {
-        assert_eq!(outcome(&kit, case).await?, attempts);
-        let log = kit.client().log(&format!("main{case}")).await?;
-        assert_eq!(log.contains("several steps are named `pay`"), case == 0, "{log}");
-    }
+    outcome(&Scheduler::start(NEW_YEAR, worker).await?, 0).await?;
+    assert_eq!(effects.all(), ["start", "write", "start"]);
     Ok(())
 }
 
 #[tokio::test]
-async fn new_step_warns_if_an_earlier_one_with_its_name_was_replayed() -> Result<(), Error> {
-    let (worker, _) = worker(async |_, mut flow: Flow, _| {
-        flow.step("pay", async |_| Ok(())).await?;
-        flow.sleep("nap", HOUR).await;
-        flow.step("pay", async |_| Ok("paid".to_owned())).await
-    });
-    let kit = Scheduler::start(NEW_YEAR, worker).await?;
-    assert_eq!(outcome(&kit, 0).await?, "paid");
-    let log = kit.client().log("main0").await?;
-    assert!(log.contains("several steps are named `pay`"), "{log}");
-    Ok(())
-}
-
-#[tokio::test]
-async fn list_that_shrinks_to_one_item_warns_unless_the_step_opts_out() -> Result<(), Error> {
-    let (worker, _) = worker(async |case, mut flow: Flow, _| {
-        let rows = if flow.context().attempt() == 1 { vec![1_u8, 2] } else { vec![2] };
-        for (index, row) in rows.into_iter().enumerate() {
-            let pay = async |_| Ok(row);
-            match case {
-                0 => flow.step("pay", pay).await?,
-                1 => flow.step(&format!("pay-{index}"), pay).await?,
-                2 => flow.repeat("pay", 0, async |_, _| Ok(ControlFlow::Break(row))).await?,
-                3 => flow.any_input().step("pay", pay).await?,
-                4 => flow.step_with("pay", StepOptions::new().input(row), pay).await?,
-                _ => flow.step("pay", async |_| Ok(0)).await?,
-            };
-            flow.sleep("nap", HOUR).await;
+async fn result_of_a_step_is_recorded_whatever_the_function_does_next() -> Result<(), Error> {
+    static WAITING: Notify = Notify::const_new();
+    let (worker, effects) = worker(async |case, mut flow: Flow, _| {
+        let count = flow.step("pay", &*case.to_string(), effect).await?;
+        if flow.context().attempt() > 1 || flow.context().run() > 1 {
+            return Ok(count.to_string());
         }
-        Ok(String::new())
+        match case {
+            0 => return Err("fails".into()),
+            1 => panic!("panics"),
+            2 => _ = flow.step("refused", f64::NAN, |_, _| async { Ok(()) }).await,
+            _ => {
+                WAITING.notify_one();
+                flow.context().cancellation().cancelled().await;
+            }
+        }
+        Err("stopped".into())
     });
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
-    for case in 0..6 {
-        outcome(&kit, case).await?;
-        let log = kit.client().log(&format!("main{case}")).await?;
-        assert_eq!(log.contains("cannot compare"), case < 3 || case == 5, "{case}: {log}");
-        assert_eq!(log.contains("has another input"), case == 4, "{case}: {log}");
+    for case in 0..3 {
+        assert_eq!(outcome(&kit, case).await?, "1");
     }
+    kit.client().submit(MAIN.with(3).id("main3")).await?;
+    WAITING.notified().await;
+    // The function is still running.
+    while !kit.client().steps("main3", None).await?.iter().any(|it| it.status.is_finished()) {
+        tokio::task::yield_now().await;
+    }
+    kit.client().cancel("main3").await?;
+    finish(&kit, 3).await?;
+    kit.client().retry("main3", None).await?;
+    assert_eq!(finish(&kit, 3).await?, "1");
+    assert_eq!(effects.all(), ["0", "1", "2", "3"]);
     Ok(())
 }
 
@@ -115,17 +106,47 @@ async fn time_uuid_and_child_id_survive_a_replay_and_names_can_be_paths() -> Res
 }
 
 #[tokio::test]
-async fn only_a_wait_inside_a_timeout_gets_a_warning() -> Result<(), Error> {
-    let (worker, _) = worker(async |case, mut flow: Flow, _| {
-        let wait = flow.event::<String>("approval", None);
-        if case == 0 { wait.await } else { tokio::time::timeout(HOUR, wait).await? }
+async fn wait_inside_a_timer_is_refused_and_a_deploy_gives_it_a_timeout() -> Result<(), Error> {
+    async fn wait(flow: &mut Flow) -> Result<(), Failure> {
+        flow.event("wait", None).await
+    }
+    let (worker, effects) = worker(async |case, mut flow: Flow, _| {
+        use tokio::time::{sleep, timeout};
+        // A step that ends in time is not affected.
+        timeout(HOUR, flow.step("before", &*case.to_string(), effect)).await??;
+        if flow.context().attempt() > 1 {
+            let late = flow.event::<()>("wait", Some(HOUR)).await;
+            return Ok(late.is_err_and(|it| it.is_timeout()).to_string());
+        }
+        let retries = StepOptions::new().retries(1);
+        match case {
+            0 => _ = timeout(HOUR, wait(&mut flow)).await,
+            1 => _ = timeout(Duration::ZERO, flow.sleep("wait", HOUR)).await,
+            2 => tokio::select! { _ = wait(&mut flow) => {} () = sleep(HOUR) => {} },
+            3 => _ = wait(&mut flow).now_or_never(),
+            4 => _ = timeout(HOUR, flow.call("wait", HALVE.with(2))).await,
+            5 => _ = timeout(HOUR, flow.map("wait", [HALVE.with(2)])).await,
+            6 => _ = timeout(HOUR, flow.first("wait", Race::new().event("a", |()| ()))).await,
+            7 => _ = timeout(HOUR, flow.step_with("wait", retries, "ran", effect)).await,
+            8 => {
+                let body = |(), (), _| async { Ok(ControlFlow::Break(())) };
+                _ = timeout(HOUR, flow.repeat("wait", (), (), body)).await;
+            }
+            _ => _ = tokio::spawn(async move { wait(&mut flow).await }).await,
+        }
+        Ok("the timer was ignored".to_owned())
     });
+    let (worker, errors) = with_errors(worker);
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
-    for (case, id) in [(0, "plain"), (1, "wrapped")] {
-        kit.client().submit(MAIN.with(case).id(id)).await?;
-        kit.advance(HOUR).await?;
-        let log = kit.client().log(id).await?;
-        assert_eq!(log.contains("around the wait `approval`"), case == 1, "{log}");
+    for case in 0..10 {
+        assert_eq!(outcome(&kit, case).await?, "true");
+        let cause = if case < 9 { "can wait, and is inside" } else { "was made in another tokio" };
+        let error = errors.take().concat();
+        assert!(
+            error.starts_with(&format!("DIVERGED: the call `wait` {cause}")),
+            "{case}: {error}"
+        );
+        assert_eq!(effects.take(), [case.to_string()]);
     }
     Ok(())
 }
@@ -134,14 +155,14 @@ async fn only_a_wait_inside_a_timeout_gets_a_warning() -> Result<(), Error> {
 async fn pause_holds_the_next_step_whatever_middleware_returns() -> Result<(), Error> {
     static STARTED: Notify = Notify::const_new();
     static PAUSED: Notify = Notify::const_new();
-    let (worker, effects) = worker(async |_, mut flow: Flow, effects: Effects| {
-        let build = flow.step("build", async |_| {
+    let (worker, effects) = worker(async |_, mut flow: Flow, _| {
+        let build = flow.step("build", (), |(), step| async move {
             STARTED.notify_one();
             PAUSED.notified().await;
-            Ok(effects.add("build"))
+            effect("build", step).await
         });
         build.await?;
-        flow.step("deploy", async |_| Ok(effects.add("deploy"))).await?;
+        flow.step("deploy", "deploy", effect).await?;
         Ok("deployed".to_owned())
     });
     let worker = worker.middleware(|_, next| async move {
