@@ -1,15 +1,18 @@
 """Handlers for test_overlaps.py, test_crashes.py and test_default_pool.py. Each writes to a file named after its task."""
 
 import asyncio
+import importlib
 import os
 import socket
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from multiprocessing import get_context
+from multiprocessing.pool import ThreadPool
 from pathlib import Path
 
 import dtask
@@ -105,19 +108,101 @@ def function_fails_beside_a_subprocess() -> None:
     subprocess.Popen(script(name(), 3), shell=True).wait(seconds)
 
 
-@app.task
-def function_fails_beside_a_thread() -> None:
+def fail_beside_a_thread(is_daemon: bool = False) -> None:
     seconds = patience(name())
-    (thread := threading.Thread(target=lambda file: (note(file, "start"), rest(file)), args=[name()])).start()
+    (thread := threading.Thread(target=write, args=[name(), 3], daemon=is_daemon)).start()
     thread.join(seconds)
     assert not thread.is_alive()
 
 
-def rest(file: str) -> None:
-    seconds = 0 if Path(f"{file}.tried").exists() else 3
+app.task("function_fails_beside_a_thread")(fail_beside_a_thread)
+app.task("function_fails_beside_a_daemon_thread")(lambda: fail_beside_a_thread(True))
+
+
+async def write_async(file: str) -> None:
+    """The first try lasts until it is cancelled, and then needs several iterations of the loop to clean up."""
+    seconds = 200 if patience(file) == 1 else 0
+    note(file, "start")
     Path(f"{file}.tried").touch()
-    time.sleep(seconds)
-    note(file, "end")
+    try:
+        await asyncio.sleep(seconds)
+    finally:
+        await asyncio.sleep(0.2)
+        note(file, "end")
+
+
+@app.task
+async def fails_beside_a_task() -> None:
+    seconds = patience(name())
+    assert (await asyncio.wait([asyncio.create_task(write_async(name()))], timeout=seconds))[0]
+
+
+@app.task
+async def times_out_in_a_shield() -> None:
+    await asyncio.shield(write_async(name()))
+
+
+@app.task
+async def times_out_beside_a_thread() -> None:
+    (thread := threading.Thread(target=write, args=[name()])).start()
+    while thread.is_alive():
+        await asyncio.sleep(0.05)
+
+
+@app.task
+def function_fails_beside_another_loop() -> None:
+    seconds, loop = patience(name()), asyncio.new_event_loop()
+    with dtask.shared():
+        threading.Thread(target=loop.run_forever, daemon=True).start()
+    asyncio.run_coroutine_threadsafe(write_async(name()), loop).result(seconds)
+
+
+@app.task
+def function_fails_beside_a_library_thread() -> None:
+    """The effect comes from a daemon thread of the standard library, and not from a subprocess."""
+    file, is_first = name(), patience(name()) == 1
+    note(file, "start")
+    Path(f"{file}.tried").touch()
+    ThreadPool(1).apply_async(lambda: (time.sleep(2 if is_first else 3), note(file, "end"))).get(1 if is_first else 60)
+
+
+@app.task
+async def leaves_a_timer() -> None:
+    threading.Timer(200, print).start()
+    raise dtask.Fail("declined")
+
+
+helpers: list[Callable[[], bool]] = []
+
+
+@app.task
+async def uses_helpers() -> list[bool]:
+    """Starts a thread and a task through an installed library, and one of each under `shared`."""
+    if helpers:
+        return [it() for it in helpers]
+    sys.path.append("site")
+    source = Path("site/library.py").read_text()
+    helpers.extend(importlib.import_module("library").start())
+    exec(source, own := {"__name__": __name__})
+    with dtask.shared():
+        helpers.extend(own["start"]())
+    raise dtask.Fail("declined")
+
+
+@app.task
+def function_uses_a_helper(fails: bool = False) -> int:
+    if not helpers:
+        with dtask.shared():
+            helper = subprocess.Popen("cat; true", shell=True, stdin=subprocess.PIPE)
+            threading.Thread(target=time.sleep, args=[200], daemon=True).start()
+        helpers.append(lambda: helper.poll() is None)
+    assert helpers[0]() and not fails
+    return os.getpid()
+
+
+@app.durable
+async def step_fails_beside_a_task(flow: dtask.Flow) -> None:
+    await flow.options(retries=1, retry_delay=0).step("pay", fails_beside_a_task)
 
 
 @app.durable

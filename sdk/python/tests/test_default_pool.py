@@ -82,6 +82,14 @@ def test_failure_spares_a_child_whose_only_subprocess_is_from_on_load(
         assert worker.submit("helper_pid").result(30) == helper and is_alive(helper)
 
 
+def test_failure_spares_a_child_whose_only_work_is_shared(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
+    with start(dtask_scheduler, tmp_path, *COMMAND) as worker:
+        child = worker.submit("function_uses_a_helper").result(30)
+        with pytest.raises(dtask.TaskFailed, match="AssertionError"):
+            worker.submit("function_uses_a_helper", {"fails": True}).result(30)
+        assert worker.submit("function_uses_a_helper").result(30) == child
+
+
 def test_more_slots_for_regular_functions_need_a_choice(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
     with start(dtask_scheduler, tmp_path, *COMMAND, "--slots", "17") as worker:
         assert worker.process.wait(30) == 1

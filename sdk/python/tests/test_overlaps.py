@@ -17,7 +17,7 @@ import dtask
 from dtask.testing import Scheduler
 
 COMMAND = ["-m", "dtask", "work", "overlap_tasks:app"]
-FUNCTIONS = ["function_fails_beside_an_executor", "function_fails_beside_a_subprocess"]
+FUNCTIONS = [f"function_fails_beside_{it}" for it in ("an_executor", "a_subprocess", "a_thread", "a_daemon_thread")]
 RETRIED = [
     "times_out_in_to_thread",
     "times_out_in_an_executor",
@@ -29,11 +29,24 @@ RETRIED = [
     "step_times_out_without_retries",
     "step_times_out_before_the_next",
     "step_fails_before_the_next",
-    "function_fails_beside_a_thread",
+    "step_fails_beside_a_task",
+    "fails_beside_a_task",
+    "times_out_in_a_shield",
+    "times_out_beside_a_thread",
+    "threads-function_fails_beside_another_loop",
     *FUNCTIONS,
     *[f"threads-{it}" for it in FUNCTIONS],
 ]
 PERMANENT = ["fails_permanently", "function_fails_permanently"]
+OTHERS = ["leaves_a_subprocess", "leaves_a_timer", "function_fails_beside_a_library_thread"]
+LIBRARY = """
+import asyncio, threading, time
+
+def start():
+    task = asyncio.create_task(asyncio.sleep(200))
+    (thread := threading.Thread(target=time.sleep, args=[200], daemon=True)).start()
+    return lambda: not task.done(), thread.is_alive
+"""
 
 
 def submit(worker: Running, kind: str, **options: Any) -> dtask.Submitted[Any]:
@@ -58,7 +71,7 @@ def cases(dtask_scheduler: Scheduler, tmp_path_factory: pytest.TempPathFactory) 
             for more in ([], ["--threads"])
         )
         found: Cases = {}
-        for case in [*RETRIED, *PERMANENT, "leaves_a_subprocess"]:
+        for case in [*RETRIED, *PERMANENT, *OTHERS]:
             worker = threads if case.startswith("threads-") else default
             timeout = "2s" if case.startswith("times_out") or case in PERMANENT else "1m"
             found[case] = worker, submit(worker, case.removeprefix("threads-"), timeout=timeout)
@@ -87,6 +100,27 @@ def test_subprocess_of_a_failed_coroutine_is_killed(cases: Cases) -> None:
     worker, job = cases["leaves_a_subprocess"]
     worker.client.wait(job.id, 60)
     assert not is_alive(int(trace(worker, job)[0]))
+
+
+def test_timer_thread_of_a_failed_attempt_is_cancelled(cases: Cases) -> None:
+    worker, job = cases["leaves_a_timer"]
+    assert worker.client.wait(job.id, 25).status == "failed"
+    assert f"executor call of task {job.id} " in worker.log
+
+
+def test_thread_of_a_library_ends_with_the_child_of_a_failed_attempt(cases: Cases) -> None:
+    worker, job = cases["function_fails_beside_a_library_thread"]
+    job.result(60)
+    assert trace(worker, job) == ["start", "start", "end"]
+
+
+def test_failure_neither_stops_nor_waits_for_the_helpers_of_libraries_and_shared_ones(cases: Cases) -> None:
+    worker, _ = cases["leaves_a_timer"]
+    (worker.folder / "site/library-1.dist-info").mkdir(parents=True)
+    (worker.folder / "site/library.py").write_text(LIBRARY)
+    with pytest.raises(dtask.TaskFailed, match="declined"):
+        worker.submit("uses_helpers").result(25)
+    assert worker.submit("uses_helpers").result(30) == [True] * 4
 
 
 def test_process_with_a_stuck_thread_is_replaced_after_at_most_once_tasks(

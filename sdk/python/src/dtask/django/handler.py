@@ -14,6 +14,7 @@ from dtask.app import App
 from dtask.context import Context
 from dtask.django import api, messages
 from dtask.errors import Again, Cancelled, ResultRefused
+from dtask.worker import own_code
 from dtask.worker.attempts import RESULT_BYTES_MAX
 
 FAILURE_NOTE = "django.tasks error"
@@ -25,6 +26,7 @@ def register(app: App) -> None:
     modules = [sys.modules[name] for name in messages.discovered_modules() if name in sys.modules]
     # `isinstance` would evaluate the lazy objects among a module's globals.
     tasks = [it for module in modules for it in vars(module).values() if issubclass(type(it), api.base.Task)]
+    own_code.task_packages.update(it.__name__.partition(".")[0] for it in modules)
     for kind in {messages.SHARED_TYPE, *map(messages.type_of, tasks)}:
         app.task(kind)(_run)
 

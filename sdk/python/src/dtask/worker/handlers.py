@@ -56,7 +56,7 @@ class Handlers:
         self._finished: deque[tuple[Attempt, Ending]] = deque()
         self._waking = False
         self._streams = log.Streams()
-        spawned.install()
+        spawned.install(it.function for it in tasks.values())
 
     def start(self, attempt: Attempt) -> None:
         assignment = attempt.assignment

@@ -1,33 +1,35 @@
 """Tracks the work that a handler or a step starts elsewhere, so that it ends before the next try begins.
 
 That is each `subprocess.Popen`, which asyncio's subprocesses also use, each subprocess of uvloop, each
-`multiprocessing.Process`, and each call in an executor of `concurrent.futures`, as by `asyncio.to_thread`. These
-classes have no hooks, so `install` wraps their methods. The work belongs to the attempt that has started it, except
-under `shared`. The same holds for the coroutines that a failed `asyncio.gather` leaves running.
+`multiprocessing.Process`, each call in an executor of `concurrent.futures`, as by `asyncio.to_thread`, and each thread
+and asyncio task that the app's own code starts. These classes have no hooks, so `install` wraps their methods. The work
+belongs to the attempt that has started it, except under `shared`.
 
-Plain threads, other asyncio tasks and the members of process pools are not tracked, because libraries start them on
-first use and then share them between attempts.
+The threads and tasks of libraries and the members of process pools are never stopped, because they start on first use
+and then serve all attempts. The exception are the coroutines that a failed `asyncio.gather` leaves running.
 """
 
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from enum import IntEnum
 from functools import cache, partial, wraps
 from multiprocessing.process import BaseProcess
+from types import MethodType
 from typing import Any
 from weakref import WeakSet
 
 from dtask.errors import Cancelled
-from dtask.worker import forks, lease, subprocesses
+from dtask.worker import forks, lease, own_code, subprocesses
 from dtask.worker.attempts import KILL_AGAIN, NEVER
 from dtask.worker.subprocesses import Subprocess
 from dtask.worker.threads import is_unwinding, raise_in_thread
@@ -38,6 +40,9 @@ log = logging.getLogger("dtask.worker")
 STUCK_AFTER = 30.0
 POLL = 0.02
 _POOL_PACKAGES = ("multiprocessing", "concurrent", "joblib", "loky")
+# Their threads run nothing but tracked calls, or only wait for a server.
+_PASSIVE_PACKAGES = ("concurrent", "grpc", "dtask")
+_ADVICE = "if tasks share it, start it in on_load or under `with dtask.shared():`"
 
 current: ContextVar[Spawned | None] = ContextVar("dtask_spawned", default=None)
 _worker_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
@@ -45,11 +50,11 @@ _worker_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 
 @contextmanager
 def shared() -> Iterator[None]:
-    """Subprocesses and executor calls that start in this block belong to no attempt, and do not end with one.
+    """Subprocesses, executor calls, threads and asyncio tasks that start in this block do not end with an attempt.
 
     Use it for a helper that tasks start on first use and then share.
     """
-    token = current.set(None)
+    token = current.set(SHARED)
     try:
         yield
     finally:
@@ -65,7 +70,7 @@ class Phase(IntEnum):
 
 
 class Spawned:
-    """The subprocesses and executor calls of one attempt, or of one try of a step. A step's are also its attempt's."""
+    """The work that one attempt has started, or one try of a step. A step's work is also its attempt's."""
 
     name = "an attempt"
     """Names the attempt or step in log lines."""
@@ -81,11 +86,14 @@ class Spawned:
     _kill_at = NEVER
     """When `stop` kills the work. For a stopped attempt, the worker calls `kill` instead."""
 
+    library_threads: WeakSet[threading.Thread] | None = None
+    """Only the process pool asks for these, because it can end them along with their library."""
+
     def __init__(self, attempt: Spawned | None = None) -> None:
         self.attempt = attempt
         self._processes: dict[Subprocess, Phase] = {}
-        self._calls: dict[Future[Any], tuple[_Call | None, Phase]] = {}
-        """A coroutine or a call in another process has no `_Call`."""
+        self._calls: dict[Future[Any] | asyncio.Task[Any], tuple[_Call | None, Phase]] = {}
+        """An asyncio task or a call in another process has no `_Call`."""
 
     def add_process(self, process: Subprocess) -> None:
         for it in self._processes.copy():
@@ -96,7 +104,7 @@ class Spawned:
         if self.attempt:
             self.attempt.add_process(process)
 
-    def add_call(self, future: Future[Any], call: _Call | None) -> None:
+    def add_call(self, future: Future[Any] | asyncio.Task[Any], call: _Call | None) -> None:
         self._note_cleanup()
         self._calls[future] = call, self._phase
         if self.attempt:
@@ -105,7 +113,10 @@ class Spawned:
 
     @property
     def is_running(self) -> bool:
-        return any(not it.done() for it in self._calls.copy()) or any(it.is_alive for it in self._processes.copy())
+        return not all(map(_has_ended, self._calls.copy())) or bool(self.pids())
+
+    def pids(self) -> set[int]:
+        return {it.pid for it in self._processes.copy() if it.is_alive}
 
     def ask(self, name: str) -> None:
         """Call this before the handler or step learns of the stop request."""
@@ -123,20 +134,25 @@ class Spawned:
 
         Unless it is urgent, a repeated kill spares the first one's cleanup.
         """
-        calls = [(call, phase) for call, phase in self._calls.copy().values() if call]
-        threads = {thread, *(call.thread for call, _ in calls)} - {0}
+        calls = self._calls.copy()
+        threads = {thread, *(call.thread for call, _ in calls.values() if call)} - {0}
         expired = Phase.KILLED if is_urgent or lease.now() >= self._cleanup_until else Phase.ASKED
         has_grace = self._phase is Phase.KILLED and expired is Phase.ASKED
         if cleaning := {it for it in threads if has_grace and is_unwinding(it)}:
             self._note_cleanup()
+        if calls and self._phase is not Phase.KILLED:
+            log.warning("stopping a thread, asyncio task or executor call of %s; %s", self.name, _ADVICE)
         self._phase, self._expired = Phase.KILLED, expired
         self._kill_at = max(self._kill_at, lease.now() + KILL_AGAIN)
         if thread not in cleaning:
             kill_handler()
         self._cancel_queued()
-        for call, phase in calls:
-            if phase <= expired and call.thread not in cleaning:
+        for future, (call, phase) in calls.items():
+            if phase <= expired and call and call.thread not in cleaning:
                 call.kill()
+            elif phase <= expired and not isinstance(future, Future):
+                with suppress(RuntimeError):
+                    future.get_loop().call_soon_threadsafe(future.cancel)
         # A thread may be blocked until its subprocess ends. A coroutine is closed first, and then `stop` follows.
         if thread:
             self._kill_processes()
@@ -166,25 +182,38 @@ class Spawned:
 
     def _cancel_queued(self) -> None:
         due = [it for it, (_, phase) in self._calls.copy().items() if phase <= self._expired and not it.done()]
-        if count := sum(it.cancel() for it in due):
-            log.warning("cancelled %d executor call(s) or coroutine(s) that %s had left", count, self.name)
+        if count := sum(it.cancel() for it in due if isinstance(it, Future)):
+            log.warning("cancelled %d queued executor call(s) that %s had left", count, self.name)
 
     def _kill_processes(self) -> None:
         due = [it for it, phase in self._processes.copy().items() if phase <= self._expired and it.is_alive]
         subprocesses.kill(due)
         for it in due:
             if self._processes.pop(it, Phase.RUNNING) is Phase.RUNNING:
-                advice = "if tasks share it, start it in on_load or under `with dtask.shared():`"
-                log.warning("killed subprocess %d of %s; %s", it.pid, self.name, advice)
+                log.warning("killed subprocess %d of %s; %s", it.pid, self.name, _ADVICE)
             else:
                 log.warning("killed subprocess %d of %s, because the grace period is over", it.pid, self.name)
 
 
-class _Call:
-    """A function in an executor's thread. That thread runs other functions later, which Cancelled must not reach."""
+SHARED = Spawned()
+"""The work that was started under `shared`. Nothing stops it."""
+SHARED.has_returned = True
 
-    def __init__(self, owner: Spawned, function: Callable[[], Any]) -> None:
-        self._owner, self._function = owner, function
+
+def _has_ended(work: Future[Any] | asyncio.Task[Any]) -> bool:
+    """Cancels an asyncio task whose loop has stopped, because a later attempt could resume that loop."""
+    if isinstance(work, Future) or work.get_loop().is_running():
+        return work.done()
+    with suppress(RuntimeError):
+        work.cancel()
+    return True
+
+
+class _Call:
+    """A function in a thread. An executor's thread runs other functions later, which Cancelled must not reach."""
+
+    def __init__(self, owner: Spawned, function: Callable[[], Any], wake: Callable[[], None] | None = None) -> None:
+        self._owner, self._function, self._wake = owner, function, wake
         self._lock = threading.Lock()
         self.thread = 0
         self._killed = False
@@ -209,14 +238,18 @@ class _Call:
             if self.thread:
                 self._killed = True
                 raise_in_thread(self.thread, Cancelled)
+        if self._wake:
+            self._wake()
 
 
-def install() -> None:
+def install(handlers: Iterable[Callable[..., Any]]) -> None:
     """Starts the tracking, which lasts as long as the process."""
+    own_code.task_packages.update(str(inspect.unwrap(it).__module__).partition(".")[0] for it in handlers)
     _track_standard_library()
     if loop := asyncio._get_running_loop():
         _worker_loops.add(loop)
     if uvloop := sys.modules.get("uvloop"):
+        _track_tasks(uvloop.Loop)
         _track_loop_method(uvloop.Loop, "subprocess_exec")
         _track_loop_method(uvloop.Loop, "subprocess_shell")
 
@@ -249,8 +282,8 @@ def _track_standard_library() -> None:
     @wraps(start)
     def tracked_start(process: BaseProcess) -> None:
         forks.start_process(partial(start, process))
-        caller = sys._getframe(1).f_globals.get("__name__", "")
-        if (spawned := current.get()) and caller.partition(".")[0] not in _POOL_PACKAGES:
+        spawned = current.get()
+        if spawned and (spawned is SHARED or own_code.package_of(sys._getframe(1)) not in _POOL_PACKAGES):
             child = process._popen  # type: ignore[attr-defined]
             spawned.add_process(Subprocess(child.pid, lambda: child.returncode))
 
@@ -259,6 +292,54 @@ def _track_standard_library() -> None:
     _track_executor(ThreadPoolExecutor)
     _track_executor(ProcessPoolExecutor)
     _track_gather(vars(asyncio.tasks)["_GatheringFuture"])
+    _track_tasks(asyncio.BaseEventLoop)
+    _track_threads(threading.Thread)
+
+
+@cache
+def _track_tasks(loop_class: Any) -> None:
+    create = loop_class.create_task
+
+    @wraps(create)
+    def tracked(loop: object, coro: Any, **named: Any) -> Any:
+        # `run_coroutine_threadsafe` creates its task in a callback, so only the coroutine shows whose it is.
+        frames = (sys._getframe(1), getattr(coro, "cr_frame", None)) if (spawned := current.get()) else ()
+        task = create(loop, coro, **named)
+        if spawned and any(own_code.is_own(own_code.package_of(it)) for it in frames):
+            spawned.add_call(task, None)
+        return task
+
+    loop_class.create_task = tracked
+
+
+def _track_threads(thread_class: Any) -> None:
+    start = thread_class.start
+
+    @wraps(start)
+    def tracked(thread: Any) -> None:
+        if (spawned := current.get()) is None or thread.ident:
+            return start(thread)  # type: ignore[no-any-return]
+        if not own_code.is_own(package := own_code.package_of(sys._getframe(1))):
+            if spawned.library_threads is not None and package not in _PASSIVE_PACKAGES:
+                spawned.library_threads.add(thread)
+            return start(thread)  # type: ignore[no-any-return]
+        call = _Call(spawned, thread.run, thread.cancel if isinstance(thread, threading.Timer) else None)
+        (ended := Future[None]()).set_running_or_notify_cancel()
+
+        def run(thread: Any) -> None:
+            try:
+                del thread.run
+                with suppress(Cancelled):
+                    call()
+            finally:
+                ended.set_result(None)
+
+        # Sentry calls the `__func__` of this attribute.
+        thread.run = MethodType(run, thread)
+        start(thread)
+        spawned.add_call(ended, call)
+
+    thread_class.start = tracked
 
 
 def _track_gather(future_class: Any) -> None:
@@ -268,7 +349,7 @@ def _track_gather(future_class: Any) -> None:
         if (spawned := current.get()) and future.get_loop() in _worker_loops:
             for child in future._children:
                 if isinstance(child, asyncio.Task) and not child.done():
-                    spawned.add_call(child, None)  # type: ignore[arg-type]
+                    spawned.add_call(child, None)
         asyncio.Future.set_exception(future, error)
 
     future_class.set_exception = set_exception

@@ -122,19 +122,23 @@ def kill_subprocesses(parent: int, only: Iterable[int] | None = None) -> None:
     found = {pid: (its_parent, group) for pid, its_parent, group in processes()}
     if parent not in found:
         return
-    children: dict[int, list[int]] = {}
-    for pid, (its_parent, group) in found.items():
-        if group == found[parent][1]:
-            children.setdefault(its_parent, []).append(pid)
-    doomed = children.get(parent, [])
-    if only is not None:
-        # A process from multiprocessing's fork server is not a child of `parent`.
-        doomed = list({pid for pids in children.values() for pid in pids}.intersection(only))
+    members = {pid: its_parent for pid, (its_parent, group) in found.items() if group == found[parent][1]}
+    # A process from multiprocessing's fork server is not a child of `parent`.
+    roots = [pid for pid in members if members[pid] == parent] if only is None else members.keys() & only
     # Parents come first, so that a shell does not start its next command.
-    for pid in doomed:
+    for pid in with_descendants(roots, members):
         with suppress(ProcessLookupError, PermissionError):
             os.kill(pid, signal.SIGKILL)
-        doomed += children.get(pid, [])
+
+
+def with_descendants(roots: Iterable[int], parents: dict[int, int] | None = None) -> list[int]:
+    """The processes and their descendants, each after its parent. `parents` limits the search to its keys."""
+    found = list(roots)
+    if found and parents is None:
+        parents = {pid: parent for pid, parent, _ in processes()}
+    for pid in found:
+        found += [child for child, parent in (parents or {}).items() if parent == pid]
+    return found
 
 
 def _until_line() -> bytes:

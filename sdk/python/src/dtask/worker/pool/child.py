@@ -15,9 +15,9 @@ import threading
 import time
 import traceback
 from collections.abc import Mapping
-from concurrent.futures.thread import _threads_queues
 from types import FrameType
 from typing import Any
+from weakref import WeakSet
 
 from dtask import waits
 from dtask.context import Context, current
@@ -92,7 +92,7 @@ class Child:
         # The app may have installed its own handler.
         signal.signal(signal.SIGTERM, self._on_sigterm)
         self._streams.capture_logging()
-        spawned.install()
+        spawned.install(it.function for it in tasks.values())
         self._helpers = watchdog.members(os.getpid()) if _has_spawned() else set()
         self._send(wire.READY, self._helpers)
         with forks.separated():
@@ -114,6 +114,7 @@ class Child:
         context: Context = _ChildContext.of(assignment, started_us, lambda text: self._streams.write_log(context, text))
         assert isinstance(context, _ChildContext)
         context.child, self._work = self, spawned.Spawned()
+        self._work.library_threads = WeakSet()
         self._context = context
         if self._cancelled:
             context.cancel()
@@ -145,10 +146,11 @@ class Child:
             self._in_handler = False
 
     def _has_work(self) -> bool:
-        """Whether a subprocess, an executor call or a thread that the last handler has started is still running."""
-        # An executor's thread stays when it is idle, and `_work` has its calls.
-        threads = self._streams.new_threads() - set(_threads_queues)
-        return self._work.is_running or any(not it.daemon for it in threads)
+        """Whether anything that the last handler has started is still running, other than shared work."""
+        if self._work.is_running or any(it.is_alive() for it in self._work.library_threads or ()):
+            return True
+        helpers = self._helpers | spawned.SHARED.pids()
+        return _has_spawned() and watchdog.has_subprocesses(os.getpid(), watchdog.with_descendants(helpers))
 
     def _end_work(self) -> None:
         """Gives a failed handler's work a grace period, because some of it may be cleanup. This process then exits."""

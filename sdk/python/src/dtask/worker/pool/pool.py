@@ -185,7 +185,7 @@ class Pool:
             process.has_spawned = True
             process.replace_output()
         stopped = attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at
-        if stopped or has_work or (not ending.succeeded and process.has_leftovers()):
+        if stopped or has_work:
             # The handler's threads and subprocesses must be dead before the task is retried.
             process.ending, attempt.ending = ending, None if stopped else ending
             return self._retire(process)

@@ -57,10 +57,6 @@ class Streams:
         os.dup2(self.pipe, 1)
         os.dup2(self.pipe, 2)
 
-    def new_threads(self) -> set[threading.Thread]:
-        """The running threads that have started since the last `begin`."""
-        return set(threading.enumerate()) - self._earlier_threads - {threading.main_thread()}
-
     @property
     def capturing(self) -> bool:
         """Whether the calling code belongs to the running attempt, and not to a thread that an earlier one has left."""
