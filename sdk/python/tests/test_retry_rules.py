@@ -180,12 +180,11 @@ def test_rule_matches_a_class_whose_module_was_loaded_twice_but_not_a_namesake()
 
 @pytest.mark.parametrize("link", ["__cause__", "__context__"])
 @pytest.mark.parametrize("hidden", ["Fail", "no_retry_on", "retry_on", "Retry", "Again"])
-def test_rule_of_a_cause_does_not_apply_but_warns(hidden, link):
+def test_rule_of_a_cause_does_not_apply(hidden, link):
     error = KeyError() if hidden == "retry_on" else OSError()
     setattr(error, link, ERRORS[hidden][0]())
-    with pytest.warns(UserWarning, match="only the cause") as caught:
-        ended = run(dtask.App().task(hidden + link, **RULES)(lambda: throw(error)))
-    assert (ended.attempts, len(caught)) == (1 if hidden == "retry_on" else 2, 1)
+    ended = run(dtask.App().task(hidden + link, **RULES)(lambda: throw(error)))
+    assert ended.attempts == (1 if hidden == "retry_on" else 2)
 
 
 def check_class_in_workflow():

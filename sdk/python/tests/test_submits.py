@@ -4,9 +4,10 @@ import asyncio
 import os
 import subprocess
 import threading
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date, datetime, timezone
+from decimal import Decimal
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -26,6 +27,16 @@ def debit(day: date, cents: int = 5) -> str:
 @app.durable
 async def debit_by_name(flow: dtask.Flow) -> str:
     return await flow.call("debit", dtask.call("debit", day=date.min))
+
+
+@app.task("submits-echo")
+def echo(price: Decimal = Decimal(0), rate: float = 0.0, other=None) -> str:
+    return repr((price, other))
+
+
+@app.durable("submits-deadline")
+async def deadline(flow: dtask.Flow) -> str:
+    return repr(await flow.event("due", type=dict[int, datetime]))
 
 
 @app.task
@@ -51,12 +62,6 @@ CALL, BY_NAME = debit.call(date.min), dtask.call("debit", day=date.min)
 def client(dtask_scheduler):
     with dtask_scheduler.working(app):
         yield app.client
-
-
-@pytest.fixture(autouse=True)
-def forget_warnings(monkeypatch):
-    if hasattr(dtask, "notices"):
-        monkeypatch.setattr(dtask.notices, "_given", set())
 
 
 REFUSALS = [
@@ -117,12 +122,32 @@ def test_step_keeps_the_labels_of_its_workflow():
     assert (spec.steps[0].prefer, spec.steps[0].require) == ({"zone": "a", "disk": "ssd"}, {})
 
 
-def test_warning_is_logged_if_warnings_are_errors(caplog):
-    noisy = dtask.App().task("noisy")(lambda: dtask.Context.current().progress(1, "note", object()))
-    with warnings.catch_warnings():
-        warnings.simplefilter("error", UserWarning)
-        assert run(noisy).outcome == "succeeded"
-    assert "without its data" in caplog.text
+@pytest.mark.parametrize("method", ["trigger", "retry"])
+def test_new_payload_is_checked_against_the_tasks_function(client, method):
+    rerun, job = getattr(client, method), echo.submit()
+    job.result(60)
+    undeclared = client.submit(dtask.call("submits-undeclared"), at=LATER)
+    for id, payload, problem in [
+        (job.id, {"other": Decimal(1)}, "argument other: Decimal would arrive as str"),
+        (job.id, {"rate": 2**53 + 1}, "argument rate: .* would arrive as"),
+        (job.id, {1: 2}, "int would arrive as str"),
+        (undeclared.id, {"price": Decimal(1)}, "price: Decimal would arrive as str.*imports the function"),
+    ]:
+        with pytest.raises(dtask.ValueRefused, match=problem):
+            rerun(id, payload=payload)
+    rerun(job.id, payload={"price": Decimal("9.90")})
+    assert client.result(job.id, 60) == "(Decimal('9.90'), None)"
+
+
+def test_event_value_needs_its_type_unless_it_is_json(client):
+    job, due = deadline.submit(), {7: datetime(2027, 3, 27, tzinfo=ZoneInfo("Europe/Paris"))}
+    for value in (due, {7: 1}, Decimal(1), LATER, (1,)):
+        with pytest.raises(dtask.ValueRefused, match="event value.* would arrive as .*pass type="):
+            job.send("due", value)
+    with pytest.raises(dtask.ValueRefused, match="datetime would arrive as str"):
+        job.send("due", due, type=dict[int, object])
+    job.send("due", due, type=dict[int, datetime])
+    assert job.result(60) == repr(due)
 
 
 def test_call_by_name_gets_the_declared_options(client):
@@ -242,12 +267,10 @@ def test_number_that_may_be_text_is_read_only_in_the_form_of_another_sdk(text):
         dtask.values.from_result(text.encode(), "a", "exec")
 
 
-@pytest.mark.parametrize("data", ["x" * 4_095, object(), float("nan")], ids=["large", "object", "nan"])
-def test_progress_drops_data_that_cannot_be_sent(data):
-    noisy = dtask.App().task("noisy")(lambda: dtask.Context.current().progress(1, "note", data))
-    with pytest.warns(UserWarning, match="without its data"):
-        ended = run(noisy)
-    assert (ended.outcome, ended.attempts, ended.progress) == ("succeeded", 1, dtask.Progress(1, "note"))
+@pytest.mark.parametrize("data", ["x" * 4_095, object(), float("nan"), LATER], ids=["large", "object", "nan", "time"])
+def test_progress_refuses_data_that_would_not_arrive(data):
+    with pytest.raises(dtask.ValueRefused, match="progress data"):
+        run(dtask.App().task("noisy")(lambda: dtask.Context.current().progress(1, "note", data)))
 
 
 def test_hook_gets_default_arguments_and_none_that_do_not_fit():

@@ -19,7 +19,7 @@ import pytest
 
 import dtask
 from dtask import values
-from dtask.testing import run
+from dtask.testing import capture, run
 
 T = TypeVar("T")
 PARIS = ZoneInfo("Europe/Paris")
@@ -407,12 +407,17 @@ def test_saved_data_follows_the_rule():
         run(dtask.App().task(resume), {"annotated": False})
 
 
-def test_call_without_a_function_names_the_field():
-    assert dtask.call("a", day=DAY, by={DAY: 1}).payload == b'{"day":"2027-01-02","by":{"2027-01-02":1}}'
+def test_call_without_a_function_takes_only_json_unless_the_check_is_off():
     with pytest.raises(dtask.ValueRefused, match=r"^rows\[0\]: JSON cannot carry"):
-        dtask.call("a", rows=[float("nan")])
-    with pytest.raises(dtask.ValueRefused, match=r"^orders\[0\].shipped: it would arrive without its time zone"):
-        dtask.call("a", orders=[Order(DAY, datetime(2027, 1, 2, tzinfo=PARIS))])
+        dtask.call("undeclared", rows=[float("nan")])
+    checked, unchecked = dtask.App(), dtask.App(exact_values=False)
+    for value, written in [(DAY, b'"2027-01-02"'), (Decimal(1), b'"1"'), ({1: 2}, b'{"1":2}'), ((1,), b"[1]")]:
+        call = dtask.call("undeclared", rows=[value])
+        with capture(checked), pytest.raises(dtask.ValueRefused, match=r"^rows\[0\].* would arrive as .*imports"):
+            checked.client.submit(call)
+        with capture(unchecked) as submitted:
+            unchecked.client.submit(call)
+        assert len(submitted) == 1 and call.payload == b'{"rows":[%s]}' % written
 
 
 def test_call_by_name_of_a_declared_type_is_checked():
@@ -422,6 +427,10 @@ def test_call_by_name_of_a_declared_type_is_checked():
     assert dtask.call(task.type, price=1, due=due).payload == task.call(1, due).payload
     with pytest.raises(dtask.ValueRefused, match="argument price: Decimal would arrive as str"):
         dtask.call(task.type, price=Decimal(1), due=due)
+    with pytest.raises(dtask.ValueRefused, match="argument due: it does not fit its annotation"):
+        dtask.call(task.type, price=1, due="tomorrow")
+    with pytest.raises(dtask.ValueRefused, match="argument extra: Decimal would arrive as str"):
+        dtask.call(task.type, price=1, due=due, extra=Decimal(1))
 
 
 PRELUDE = """

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from dtask import hooks, values
-from dtask.values.forms import is_json
 
 if TYPE_CHECKING:
     from dtask.app import App, TaskFunction
@@ -23,15 +21,19 @@ def register(function: TaskFunction[..., Any, Any]) -> None:
     _functions.setdefault(function.type, WeakSet()).add(function)
 
 
+def is_declared(type: str) -> bool:
+    return bool(_functions.get(type))
+
+
 def payload(type: str, positional: tuple[Any, ...], named: dict[str, Any], *, is_checked: bool = True) -> bytes:
     """A payload has its arguments by name, so positional ones need the function's signature."""
-    with suppress(RecursionError):
-        if not positional and is_json(named):
-            return values.to_json(named) if named else b""
     signatures = [it.signature if is_checked else it.signature.unchecked for it in _functions.get(type, ())]
     found = {it.payload(positional, named) if positional else it.encode(dict(named)) for it in signatures}
     if len(found) != 1 and not positional:
-        return values.to_unknown_reader(named) if is_checked else values.to_json(named)
+        if not named:
+            return b""
+        advice = f"annotations count only if this process imports the function of {type!r}, and no other of that name"
+        return values.to_unknown_reader(named, "", advice) if is_checked else values.to_json(named)
     if len(found) != 1:
         problem = "has several declarations of it" if found else "does not declare it"
         raise TypeError(
@@ -46,10 +48,16 @@ def resolve(call: Call[R], client: Words, given: Mapping[str, Any]) -> Call[R]:
         return call
     if call.steps:
         return call._with_declared_steps(client)
+    call = for_app(call, client._app)
     if (function := declaration(call.type, client._app, client._nodes._servers)) is None:
         return call
     replaced = dict.fromkeys((it for it in hooks.OPTIONS if call.merged(given).get(it) is not None), False)
     return declared(call, function, hooks.resolve(function.app, call.type, {**function._options, **replaced}))
+
+
+def for_app(call: Call[R], app: App | None) -> Call[R]:
+    """An app without exact values accepts any call by name that has a JSON form."""
+    return replace(call, _refusal=None) if call._refusal and app and app._exact_values is False else call
 
 
 def declared(call: Call[R], function: TaskFunction[..., Any, Any], options: Any) -> Call[R]:

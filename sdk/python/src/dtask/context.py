@@ -15,7 +15,6 @@ from dtask import graph, values
 from dtask.blobs.references import PREFIX, Store, is_reference
 from dtask.blobs.transfers import Lazy, Transfers
 from dtask.errors import Cancelled, Fail, ValueRefused
-from dtask.notices import warn_once
 from dtask.retry_rules import RetryRules
 from dtask.times import moment
 from dtask.values.guard import Guard
@@ -279,15 +278,12 @@ class Context:
     def progress(self, percent: float, note: str = "", data: object = None) -> None:
         """Reports progress from 0 to 100, with up to 4 KiB of JSON `data`. It is cheap: only the latest is sent.
 
-        Other data is dropped with a warning, because an error would make the task repeat its work.
+        Raises ValueRefused if `data` is larger, or is not of JSON's own types.
         """
-        try:
-            body = b"" if data is None else values.to_json(data, "progress data")
-            if (size := len(body)) > PROGRESS_DATA_BYTES_MAX:
-                raise ValueRefused(f"the progress data is {size} bytes, but the limit is {PROGRESS_DATA_BYTES_MAX}")
-        except ValueRefused as error:
-            warn_once("progress", self.type, f"{error}; the progress is reported without its data")
-            body = b""
+        name = "progress data"
+        body = b"" if data is None else values.to_json(self._saved_guard(Any).prepare(data, name), name)
+        if (size := len(body)) > PROGRESS_DATA_BYTES_MAX:
+            raise ValueRefused(f"the progress data is {size} bytes; reduce it to {PROGRESS_DATA_BYTES_MAX} or less")
         cut = note.encode(errors="replace")[:NOTE_BYTES_MAX].decode(errors="ignore")
         self.last_progress = (int(min(100, max(0, percent))), cut)
         self._progress = (*self.last_progress, body)

@@ -178,6 +178,7 @@ def call(type: str, *positional: Any, **arguments: Any) -> Call[Any]:
     try:
         payload, refusal = by_name.payload(type, positional, arguments), None
     except ValueRefused as error:
-        refusal = deferred(error)
+        # Without a declaration, only the submit knows whether its app checks values.
+        refusal = deferred(error) if by_name.is_declared(type) else str(error)
         payload = by_name.payload(type, positional, arguments, is_checked=False)
     return Call(type, payload, _is_by_name=True, _refusal=refusal)

@@ -213,6 +213,8 @@ class Signature:
                 arguments[name] = guards[name].prepare(value)
             elif more is not None:
                 arguments[name] = more.prepare(value, f"argument {name}")
+            else:
+                arguments[name] = self._saved_guard(Any).prepare(value, f"argument {name}")
         try:
             return forms.encode(arguments)
         except values.WrongValue as error:
@@ -354,10 +356,9 @@ def _failed(error: BaseException, context: Context) -> Ending:
     context._error = error
     if isinstance(error, PayloadMismatch):
         return Ending(False, error=str(error), error_class=class_name(error))
-    action, deciding, delay_ms = decision = context._rules.decide(error)
+    action, deciding, delay_ms = context._rules.decide(error)
     if action is Action.AGAIN:
         return Ending(False, again_after_ms=delay_ms)
-    context._rules.warn_about_causes(decision, context.type)
     if action is Action.RETRY:
         cause = next(causes(deciding), deciding)
         if error is deciding:

@@ -33,6 +33,7 @@ from dtask.spec import Call, Options, R, ScheduleOptions
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
+from dtask.values.guard import Guard
 from dtask.values.results import exact
 
 if TYPE_CHECKING:
@@ -83,10 +84,17 @@ class Submitted(Generic[R]):
         return self._words.block(self._words.progress(self.id))
 
     def send(
-        self, name: str, value: Any = None, *, run: int | None = None, if_waiting: bool = False, key: str | None = None
+        self,
+        name: str,
+        value: Any = None,
+        *,
+        run: int | None = None,
+        if_waiting: bool = False,
+        key: str | None = None,
+        type: Any = Any,
     ) -> Any:
         """`client.send` for this task. With an AsyncClient, await it."""
-        sending = self._words.send(self.id, name, value, run=run, if_waiting=if_waiting, key=key)
+        sending = self._words.send(self.id, name, value, run=run, if_waiting=if_waiting, key=key, type=type)
         return self._words.block(sending) if self._words._blocking else sending
 
     def __await__(self) -> Generator[Any, None, R]:
@@ -398,13 +406,20 @@ class Words(Operations):
         body = await self._run_payload(id, payload)
         return await self._task("TriggerTask", w.TriggerTaskRequest(id=id, payload=body, request_id=str(uuid.uuid4())))
 
-    def _encode(self, value: Any, name: str = "") -> bytes:
-        is_checked = self._app is None or self._app._exact_values is not False
-        return values.to_unknown_reader(value, name) if is_checked else values.to_json(value, name)
+    @property
+    def _is_checked(self) -> bool:
+        return self._app is None or self._app._exact_values is not False
 
     async def _run_payload(self, id: str, payload: Any) -> bytes:
         """The payload for one run of an existing task."""
-        body = b"" if payload is None else self._encode(payload)
+        if payload is None:
+            return b""
+        if not self._is_checked:
+            body = values.to_json(payload)
+        elif type(payload) is dict and {*map(type, payload)} == {str}:
+            body = by_name.payload((await self._get(id)).type, (), payload)
+        else:
+            body = values.to_unknown_reader(payload, "payload", "annotations count only in a dict of arguments")
         if self._store is None or not needs_store(body) or (await self._get(id)).type in BUILT_IN_TYPES:
             return body
         return await self._blobs.save(body)
@@ -418,14 +433,21 @@ class Words(Operations):
         run: int | None = None,
         if_waiting: bool = False,
         key: str | None = None,
+        type: Any = Any,
     ) -> Sent:
         """Sends an event to a durable task's only unfinished run, or to a certain one.
 
         Returns "delivered" if the run was waiting for it, and "buffered" if it is kept until the run does. With
         `if_waiting`, Conflict is raised instead of keeping it. Returns "repeated" if the event had been sent already:
         with the same `key` in the last hour, or by this call before a response was lost.
+
+        For a value that is not of JSON's own types, pass the `type` that the function passes to `flow.event`.
         """
-        body = b"" if value is None else await self._blobs.save(self._encode(value, "event value"))
+        if type is Any and self._is_checked:
+            data = values.to_unknown_reader(value, "event value", "to annotate it, pass type= to send and flow.event")
+        else:
+            data = Guard(Words.send, "event value", type, self._is_checked).encode(value)
+        body = b"" if value is None else await self._blobs.save(data)
         request = w.SendEventRequest(id=id, name=name, value=body, run=run)
         request.if_waiting = named("if_waiting", flag, if_waiting)
         request.request_id = str(uuid.uuid4()) if key is None else named("key", nonempty, key)

@@ -5,13 +5,12 @@ value arrives equal and of the same type, and `changes` finds out how it would n
 any kind of worker has stored.
 """
 
-from datetime import datetime, time
 from typing import Any
 
 from dtask.errors import ValueRefused
 from dtask.values.changes import changes
 from dtask.values.codecs import Codecs, Scope
-from dtask.values.forms import Reader, WrongValue, from_json, is_json, moving_zone, to_json
+from dtask.values.forms import Reader, WrongValue, from_json, is_json, to_json
 from dtask.values.results import from_result, from_stored, text_of
 
 __all__ = [
@@ -30,11 +29,9 @@ def read(annotation: Any, value: Any) -> Any:
     return reader(annotation)(value)
 
 
-def to_unknown_reader(value: object, name: str = "") -> bytes:
-    """Like `to_json`, but also refuses a time zone, which only some readers could restore."""
+def to_unknown_reader(value: object, name: str, advice: str) -> bytes:
+    """Like `to_json`, but refuses a value that a reader without annotations would get changed."""
     data = to_json(value, name)
     for change in () if is_json(value) else changes(value, from_json(data), set()):
-        if change.pair and isinstance(sent := change.pair[0], (datetime, time)) and moving_zone(sent):
-            problem = f"it would arrive without its time zone {sent.tzinfo}; pass .astimezone(timezone.utc) of it"
-            raise ValueRefused(str(WrongValue(problem, name + change.path)))
+        raise ValueRefused(f"{WrongValue(change.problem, name + change.path)} ({advice})")
     return data
