@@ -5,6 +5,9 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
 
+# The TYPE of a step and of a loop.
+STEP_TYPE = 65_535
+
 
 @dataclass(frozen=True)
 class Opaque:
@@ -13,8 +16,13 @@ class Opaque:
     input: Hashable
 
 
+def of_state(state: int) -> Opaque:
+    """The fingerprint of a loop with this initial state."""
+    return Opaque(("loop", state))
+
+
 def of_number(number: int) -> int:
-    """The INPUT of a payload or an initial state. An integer has the same JSON in every language."""
+    """The INPUT of a payload, or an earlier hash. An integer has the same JSON in every language."""
     return _leading(str(number).encode(), 4)
 
 

@@ -7,7 +7,8 @@ from typing import Any
 
 from . import protocol as p
 from .case import must
-from .fingerprints import Opaque, of_items
+from .fingerprints import STEP_TYPE, Opaque, of_items
+from .held import STARTED, is_guard
 from .leader import Failed
 
 # The payload is the entry's value, and a node refuses a child that has any of the other fields.
@@ -15,9 +16,6 @@ FORBIDDEN_FIELDS = set(
     "payload id name at every starts_at cron_expr steps broadcast overlap unique after_task on_finish on_failure "
     "notify traceparent tracestate".split()
 )
-
-# The entry that names the step which has read its idempotency key, but has not succeeded.
-STARTED = "#started"
 
 Child = Mapping[str, Any]
 
@@ -71,6 +69,8 @@ class Entry:
             return expected.value in found.value
         if self.state == "pending":
             return not found.value
+        if self.name == STARTED:
+            return bool(found.value == expected.value)
         # Each worker has its own format for a map's value.
         return self.kind in ("change", "map") or is_json(found.value, self.value)
 
@@ -80,21 +80,21 @@ class Encodings:
 
     def __init__(self) -> None:
         self._written: dict[Opaque, Any] = {}
-        self._inputs: dict[int, Opaque] = {}
+        self._inputs: dict[tuple[str, int], Opaque] = {}
 
-    def learn(self, write: Any, expected: Sequence[Entry]) -> None:
+    def learn(self, found: Any, expected: Entry) -> None:
         """Requires equal fingerprints for equal inputs, and different ones for different inputs."""
-        given, found = expected[0].fingerprint, write.entries[0]
+        given = expected.fingerprint
         if not isinstance(given, Opaque):
             return
-        what = f"{found.name} has the fingerprint {found.fingerprint}"
-        must(0 < found.fingerprint < 1 << 32, f"{what}; expected 1 to 2^32 - 1")
-        if expected[0].kind == "map":
-            number = of_items((p.TaskSpec.FromString(write.tasks[it.task]).type, it.value) for it in write.entries[1:])
-            must(found.fingerprint == number, f"{what}; expected {number}")
+        kind = "step" if expected.name == STARTED else expected.kind
+        what = f"{found.name} has the fingerprint {found.fingerprint:#x}"
+        type_part, input_part = divmod(found.fingerprint, 1 << 32)
+        expected_type = 0 if kind == "map" else STEP_TYPE
+        must(type_part == expected_type and input_part, f"{what}; expected the TYPE {expected_type} and an INPUT")
         earlier = self._written.setdefault(given, found).fingerprint
-        must(found.fingerprint == earlier, f"{what}, but the same input had {earlier}")
-        other = self._inputs.setdefault(found.fingerprint, given)
+        must(found.fingerprint == earlier, f"{what}, but the same input had {earlier:#x}")
+        other = self._inputs.setdefault((kind, found.fingerprint), given)
         must(other == given, f"{what} both for {given} and for {other}")
 
     def message(self, entry: Entry) -> Any:
@@ -107,20 +107,30 @@ class Encodings:
         return message
 
 
-def verify_write(write: Any, expected: Sequence[Entry]) -> None:
+def started(step: str, fingerprint: int | Opaque | None = None) -> Entry:
+    """The entry that records the start of a step."""
+    return Entry("change", STARTED, step.encode(), fingerprint=fingerprint)
+
+
+def verify_write(write: Any, expected: Sequence[Entry], encodings: Encodings) -> None:
     what, entries = f"write {write.sequence}", list(write.entries)
-    must(write.forget == expected[0].forget, f"{what} forgets {write.forget!r}; expected {expected[0].forget!r}")
+    must(write.forget == expected[-1].forget, f"{what} forgets {write.forget!r}; expected {expected[-1].forget!r}")
     must(len(entries) == len(expected), f"{what} has {outline(entries)}; expected {outline(expected)}")
-    if expected[0].kind == "first":
+    call = sum(is_guard(entry.name) for entry in expected[:-1])
+    if expected[call].kind == "first":
         # The candidates of a race may follow it in any order.
-        entries[1:] = sorted(entries[1:], key=lambda entry: entry.name)
-        expected = [expected[0], *sorted(expected[1:], key=lambda entry: entry.name)]
+        entries[call + 1 :] = sorted(entries[call + 1 :], key=lambda entry: entry.name)
+        expected = [*expected[: call + 1], *sorted(expected[call + 1 :], key=lambda entry: entry.name)]
     for found, entry in zip(entries, expected, strict=True):
         if not entry.matches(found):
             raise Failed(f"{what} has {shorten(found)}; expected {shorten(entry)}")
         if entry.task is not None:
             must(found.task < len(write.tasks), f"{what} lacks task {found.task}, to which {entry.name} refers")
             verify_task(p.TaskSpec.FromString(write.tasks[found.task]), entry.task, f"the task of {entry.name}")
+        encodings.learn(found, entry)
+    if expected[0].kind == "map" and isinstance(expected[0].fingerprint, Opaque):
+        number = of_items((p.TaskSpec.FromString(write.tasks[it.task]).type, it.value) for it in entries[1:])
+        must(entries[0].fingerprint == number, f"{what} has {shorten(entries[0])}; expected the fingerprint {number}")
 
 
 def verify_task(spec: Any, expected: Child, what: str) -> None:

@@ -152,7 +152,6 @@ class Session:
                     await self.acknowledge(*(report.token for report in frame.reports.reports))
             elif kind == "writes":
                 for write in frame.writes.writes:
-                    drop_surroundings(write)
                     earlier = self.writes.setdefault(write.token, [])
                     if earlier[-1:] != [write]:
                         earlier.append(write)
@@ -241,10 +240,3 @@ class Session:
         before = len(self.heard("heartbeat"))
         await self.until("a heartbeat", lambda: len(self.heard("heartbeat")) > before, within)
         return self.heard("heartbeat")[-1]
-
-
-def drop_surroundings(write: Any) -> None:
-    """Each language may use the upper bits of a step's or a loop's fingerprint in its own way."""
-    for entry in write.entries:
-        if entry.kind in (p.ENTRY_KIND_STEP, p.ENTRY_KIND_LOOP, p.ENTRY_KIND_CHANGE):
-            entry.fingerprint &= (1 << 32) - 1

@@ -8,7 +8,7 @@ from typing import Any
 from .. import protocol as p
 from ..case import Case, check, must
 from ..flow import DECLINED, DIVERGES, DUE_US, RUN, Attempt, Ending, Operation, Replay, replay_all
-from ..journal import Entry
+from ..journal import Entry, started
 from ..subject import SLOTS
 
 RESULT_BYTES_MAX = 4 << 20
@@ -258,7 +258,18 @@ CODE_CHANGES = [
     Replay("a pending wait with an unread entry", [sleep("nap")], DIVERGES, journal=[NAP, result("a")]),
     Replay("the end of an iteration with an unread entry", [loop("l", 2)], DIVERGES, journal=[result("l/1/a")]),
     Replay("a caught divergence", despite(swallow(step("new")), step("a")), DIVERGES, journal=[result("a")]),
-    Replay("a new guard is true and is written", [GUARD], returns(True), writes=[GUARDED]),
+    Replay(
+        "a divergence names the call, and then up to 3 unread entries, first those of its kind",
+        [step("renamed")],
+        replace(DIVERGES, names=("renamed", "x-step", "y-step", "-timer"), omits=("c-timer",)),
+        journal=[result("x-step"), result("y-step"), *(Entry("timer", f"{letter}-timer") for letter in "abc")],
+    ),
+    Replay(
+        "a divergence names the started step first",
+        [sleep("renamed")],
+        replace(DIVERGES, names=("renamed", "z-started", "x-timer", "y-timer"), omits=("a-step",)),
+        journal=[result("a-step"), Entry("timer", "x-timer"), Entry("timer", "y-timer"), started("z-started")],
+    ),
     Replay("a guard before an unread entry is false", [GUARD, step("a")], returns(False, 1), journal=[result("a")]),
     Replay(
         "a recorded guard is true",
@@ -273,7 +284,7 @@ CODE_CHANGES = [
         returns(True, 1),
         journal=[Entry("change", "v1#changed")],
         runs=["a"],
-        writes=[GUARDED, result("a")],
+        writes=[[GUARDED, started("a")], result("a")],
     ),
 ]
 
@@ -315,6 +326,24 @@ ERRORS = [
         fails_retryably("no memory is left"),
         refusal={"error": "no memory is left"},
         writes=[NAP],
+    ),
+]
+
+# The last step of each case must wait for the answer to its start.
+STARTS = [
+    Replay(
+        "a step that reads its key",
+        [step("a"), step("b", reads_key=True)],
+        returns(1, 1),
+        runs=["a", "b"],
+        writes=[result("a"), result("b")],
+    ),
+    Replay(
+        "a step after a guard",
+        [GUARD, step("b")],
+        returns(True, 1),
+        runs=["b"],
+        writes=[[GUARDED, started("b")], result("b")],
     ),
 ]
 
@@ -372,35 +401,41 @@ async def durable_assignment_below_level_4_fails_retryably(it: Case) -> None:
 
 @check("durable")
 async def durable_function_continues_only_after_its_write_is_answered(it: Case) -> None:
-    """Only the matching answer ends a write. An unanswered write is sent again after a Welcome that extends it."""
+    """A step runs only after the answers to the previous result and its start. A write is resent after a Welcome."""
     leader, first = await it.begin("flow")
     case = Replay("three steps", [step("a"), step("b"), step("c")], returns(1, 1, 1))
     kept, lost = Attempt(it, first, case), Attempt(it, first, case)
     for attempt in (kept, lost):
         await attempt.open()
         await attempt.write_of("a")
-    sequence = (await kept.write_of("a")).sequence
-    await first.answer(kept.token, sequence + 1)
-    await first.answer(first.assignment("flow").token, sequence)
+    starting = [Attempt(it, first, case) for case in STARTS]
+    for attempt in starting:
+        await attempt.open()
+        await attempt.start_of("b")
+    write = await kept.write_of("a")
+    await first.answer(kept.token, write.sequence + 1)
+    await first.answer(first.assignment("flow").token, write.sequence)
     await asyncio.sleep(QUIET_SECONDS)
     kept.must_have_run(["a"], "after answers with another sequence number or token")
+    for attempt in starting:
+        attempt.must_have_run(attempt.case.runs[:-1], f"before the start of {attempt.case.name} is answered")
+        await attempt.serve()
+        attempt.verify()
 
-    await first.answer(kept.token, sequence)
     unanswered = await kept.write_of("b")
-    for stale in range(sequence, unanswered.sequence):
+    for stale in range(write.sequence, unanswered.sequence):
         await first.answer(kept.token, stale)
         await first.answer(kept.token, stale, error="a stale refusal")
     await asyncio.sleep(QUIET_SECONDS)
     kept.must_have_run(["a", "b"], "after repeated answers to the previous write")
-    must(not first.reports, "an attempt was reported while its write was unanswered")
+    must(not first.reports.keys() & {kept.token, lost.token}, "an attempt was reported while its write was unanswered")
 
     first.end()
     second = kept.session = await leader.session()
     await second.welcome(without={lost.token})
     await kept.write_of("b")
     must(second.writes[kept.token] == [unanswered], "the writes after the Welcome differ from the unanswered write")
-    await second.answer(kept.token, unanswered.sequence)
-    await second.answer(kept.token, (await kept.write_of("c")).sequence)
+    await kept.serve()
     case.ends.verify(await second.report(kept.token))
     kept.must_have_run(["a", "b", "c"], "after the reconnection")
     lost.must_have_run(["a"], "in the attempt whose write was never answered")

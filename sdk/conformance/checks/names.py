@@ -4,11 +4,11 @@ from hashlib import sha256
 
 from ..case import Case, check
 from ..flow import Replay, replay_all
-from ..journal import Entry
+from ..journal import Entry, started
 from .children import SHIP, running, succeeded
 from .durable import (
     GUARD,
-    GUARDED,
+    NAP,
     RAISE,
     awaits,
     event,
@@ -20,6 +20,7 @@ from .durable import (
     pending,
     result,
     returns,
+    sleep,
     step,
     swallow,
 )
@@ -63,7 +64,7 @@ NAMES = [
         "a loop, a guard and an event",
         [loop("l/", 1, {"changed": "v#"}, event("e/"))],
         awaits("l%2F/1/e%2F"),
-        writes=[Entry("change", "l%2F/1/v%23#changed"), pending("event", "l%2F/1/e%2F")],
+        writes=[[Entry("change", "l%2F/1/v%23#changed"), pending("event", "l%2F/1/e%2F")]],
     ),
     Replay(
         "the keys of a race",
@@ -86,21 +87,20 @@ GUARDS = [
     Replay("a guard stays false", TWICE, returns(False, 1, False), [result("a")]),
     Replay(
         "a recorded guard overrides its previous use",
-        [*TWICE, GUARD],
-        returns(False, 1, True, True),
+        [*TWICE, GUARD, sleep("nap")],
+        awaits("nap"),
         [result("a"), Entry("change", "v2#changed#2")],
-        writes=[Entry("change", "v2#changed#3")],
+        writes=[[Entry("change", "v2#changed#3"), NAP]],
     ),
     Replay(
         "another guard is independent",
         [{"changed": "v1"}, step("a"), GUARD],
         returns(False, 1, True),
         [result("a")],
-        writes=[GUARDED],
     ),
     Replay(
         "a guard stays false inside a later loop",
-        [GUARD, step("a"), loop("l", 2, GUARD)],
+        [GUARD, step("a"), loop("l", 2, {**GUARD, "then": [step("new")]})],
         returns(False, 1, 2),
         [result("a")],
         writes=[iteration("l", 2, 1), finished("l", 2)],
@@ -113,9 +113,8 @@ GUARDS = [
         runs=["a"],
         writes=[
             iteration("l", 2, 1),
-            Entry("change", "l/2/v2#changed"),
+            [Entry("change", "l/2/v2#changed"), started("l/2/a")],
             result("l/2/a"),
-            Entry("change", "l/2/v2#changed#2"),
             finished("l", 2),
         ],
     ),

@@ -5,7 +5,7 @@ import json
 from collections.abc import Sequence
 
 from ..case import Case, check, must
-from ..flow import Attempt
+from ..flow import Attempt, has_earlier_hash
 from ..journal import Encodings
 from ..leader import Failed
 from ..oracle.history import History, history_of
@@ -42,11 +42,11 @@ async def verify(attempt: Attempt) -> None:
 
 @check("durable")
 async def durable_random_programs_match_the_oracle(it: Case) -> None:
-    """With crashes, events and code changes, each attempt has the steps, writes and report that the rules predict."""
+    """With crashes, code changes and rolling deploys, each attempt has the predicted steps, writes and report."""
     _, session = await it.begin("flow")
-    histories = []
+    histories, compares_steps = [], await has_earlier_hash(it, session)
     for seed in it.seeds or SEEDS:
-        histories.append(history_of(seed))
+        histories.append(history_of(seed, compares_steps))
         # The leaders of other checks share this event loop, and must answer heartbeats.
         await asyncio.sleep(0)
     if it.seeds is None:

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from ..case import Case, check
 from ..flow import DIVERGES, YIELDS, Replay, replay_all
+from ..journal import started
 from .children import call, registered, reset, running, start, undo
 from .durable import GUARD, GUARDED, NAP, awaits, despite, finished, loop, result, returns, sleep, step
 from .maps import MARKER, PAD_BYTES, large_items, map_of
@@ -15,7 +16,7 @@ ALWAYS = {sequence: {"should_yield": True} for sequence in range(1, 6)}
 # Every answer in these cases has `should_yield`.
 ASKED = [
     *[
-        Replay(f"a yield before {op}", [GUARD, *despite(op)], YIELDS, writes=[GUARDED])
+        Replay(f"a yield before {op}", [undo("u"), GUARD, *despite(op)], YIELDS, writes=[registered("u")])
         for op in (step("a"), start("a"), call("a"), map_of(1), race())
     ],
     Replay(
@@ -23,9 +24,23 @@ ASKED = [
         [step("a"), undo("b"), GUARD, loop("l", 1), sleep("nap")],
         awaits("nap"),
         runs=["a"],
-        writes=[result("a"), registered("b"), GUARDED, finished("l", 1), NAP],
+        writes=[result("a"), registered("b"), [GUARDED, finished("l", 1)], NAP],
     ),
-    Replay("a function returns", [GUARD], returns(True), writes=[GUARDED]),
+    Replay("a function returns", [step("a")], returns(1), runs=["a"], writes=[result("a")]),
+    Replay(
+        "a step does not start, even if its start shares the write of a held result",
+        [step("a"), *despite(step("b", reads_key=True))],
+        YIELDS,
+        runs=["a"],
+        writes=[result("a")],
+    ),
+    Replay(
+        "a step whose start follows only guards runs",
+        [GUARD, step("a"), step("b")],
+        YIELDS,
+        runs=["a"],
+        writes=[[GUARDED, started("a")], result("a")],
+    ),
     Replay("a yield between tries", [failing(1)], YIELDS, settled=elapsed(1), runs=["a"], writes=[timer(1)]),
     Replay(
         "a map does not yield between its writes",
@@ -58,10 +73,10 @@ ASKED = [
 
 WITHDRAWN = Replay(
     "only the latest answer counts",
-    [GUARD, undo("a"), start("b")],
-    returns(True, None, None),
+    [undo("u"), undo("a"), start("b")],
+    returns(None, None, None),
     answers={1: ALWAYS[1]},
-    writes=[GUARDED, registered("a"), running("b")],
+    writes=[registered("u"), registered("a"), running("b")],
 )
 
 

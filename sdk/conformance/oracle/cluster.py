@@ -6,7 +6,9 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
+from ..fingerprints import Opaque, of_number
 from ..flow import DECLINED
+from ..held import STARTED
 from ..journal import Entry
 from .outcomes import NEVER, child_result, value_of, winner
 from .situations import Situation
@@ -18,6 +20,7 @@ class Cluster:
     def __init__(self, random: Random) -> None:
         self.journal: dict[str, Entry] = {}
         self.started: Entry | None = None
+        self.accepts_held_entries = True
         self.effects: list[str] = []
         """The work that committed writes have recorded or started."""
         self._random = random
@@ -29,10 +32,11 @@ class Cluster:
         if fault is not None and fault is not Situation.ANSWER_LOST:
             return fault
         self.effects += effects
-        head = entries[0]
+        # Only guards precede this entry.
+        head = next((it for it in entries if it.kind != "change"), entries[-1])
         failed_step = head.name if head.state == "failed" else head.name.rpartition("/retry-")[0]
         if self.started and self.started.value != failed_step.encode():
-            self.end_started(head.name)
+            self.started = None
         for entry in self._below(head.forget):
             del self.journal[entry.name]
         for entry in entries:
@@ -42,13 +46,8 @@ class Cluster:
         if head.kind in ("event", "first", "timer") and self._random.random() < 0.3:
             self._settle(head.name)
         number = self.journal[head.name].child_number
+        self.started = self.journal.pop(STARTED, self.started)
         return fault or {"should_yield": self._random.random() < 0.15, "child_number": number}
-
-    def end_started(self, written: str) -> None:
-        """Keeps the input of the started step if a write for another call comes before its entry."""
-        if self.started and (step := self.started.value.decode()) != written and step not in self.journal:
-            self.journal.setdefault(f"{step}#tried", replace(self.started, name=f"{step}#tried", value=None))
-        self.started = None
 
     def pass_time(self) -> None:
         """Settles most pending entries. A race comes before its candidates, which cannot end without it."""
@@ -66,6 +65,17 @@ class Cluster:
         """Makes the journal look as if release 0.3.0 had written it."""
         self.started = None
         self.journal = {name: replace(it, fingerprint=0, child_number=0) for name, it in self.journal.items()}
+
+    def use_earlier_hashes(self) -> None:
+        """Makes the journal look as if release 0.4.0 had written it."""
+        self.started = self.started and self._with_earlier_hash(self.started)
+        self.journal = {name: self._with_earlier_hash(it) for name, it in self.journal.items()}
+
+    def _with_earlier_hash(self, entry: Entry) -> Entry:
+        match entry.fingerprint:
+            case Opaque(int(number) | ("loop", int(number))):
+                return replace(entry, fingerprint=self._random.choice([0, 5]) << 32 | of_number(number))
+        return entry
 
     def _below(self, scope: str) -> list[Entry]:
         return [entry for name, entry in self.journal.items() if name.startswith(f"{scope}/")]

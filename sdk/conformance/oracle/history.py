@@ -8,14 +8,15 @@ from typing import Any
 
 from ..case import must
 from ..flow import Operation, Replay
+from ..leader import Failed
 from .cluster import Cluster
 from .model import Model, RunawayLoopError
-from .programs import MAIN_ITERATIONS, MAIN_LOOP, Generator, repaired
+from .programs import MAIN_ITERATIONS, MAIN_LOOP, ROLLING, Generator, Versions, repaired
 from .situations import Situation
 from .straight import StraightRun
 
-# In these situations, the rules let a changed call take the entry of another call.
-UNPROTECTED = {Situation.MISMATCH_TOLERATED, Situation.CALL_WITHOUT_FINGERPRINT, Situation.ENTRY_WITHOUT_FINGERPRINT}
+# After this many attempts of a rolling deploy, only workers with the new code are left.
+MIXED_ATTEMPTS = 6
 
 
 @dataclass
@@ -24,55 +25,109 @@ class History:
     reached: set[Situation] = field(default_factory=set)
 
 
-def history_of(seed: int) -> History:
+class Run:
+    """One run of a generated program, to which a deploy adds attempts."""
+
+    def __init__(self, seed: int, has_earlier_hash: bool) -> None:
+        self.random = Random(seed)
+        self.versions, self.cluster, self.history = Generator(self.random).versions(), Cluster(self.random), History()
+        self.name = ""
+        """Identifies the latest attempt."""
+        self._seed, self._has_earlier_hash = seed, has_earlier_hash
+        self._failed_inputs: set[int] = set()
+
+    def attempt(self, program: Sequence[Operation]) -> tuple[Replay | None, bool]:
+        """Returns the transcript, or None for a runaway loop, and whether each input was compared with its entry."""
+        self.name = f"seed {self._seed} (change: {self.versions.change}), attempt {len(self.history.attempts) + 1}"
+        model = Model(self.cluster, self._has_earlier_hash)
+        try:
+            attempt = model.attempt(self.name, repaired(program, self._failed_inputs))
+        except RunawayLoopError:
+            return None, model.is_protected
+        self.history.attempts.append(attempt)
+        self.history.reached |= model.reached
+        self._failed_inputs |= model.failed_inputs
+        self.cluster.pass_time()
+        return attempt, model.is_protected
+
+    def verify_outcome(self, program: Sequence[Operation]) -> None:
+        """Compares the result and effects of the finished run with those of an uninterrupted one."""
+        found = (comparable(program, self.history.attempts[-1].ends.output), sorted(self.cluster.effects))
+        correct = list(straight_outcomes(program, self.versions))
+        must(found in correct, f"{self.name}: the model ends with {found}, but an uninterrupted run with {correct[0]}")
+
+
+def history_of(seed: int, has_earlier_hash: bool) -> History:
+    run = Run(seed, has_earlier_hash)
+    if run.versions.change == ROLLING:
+        deploy_gradually(run)
+    else:
+        deploy_at_once(run)
+    return run.history
+
+
+def deploy_at_once(run: Run) -> None:
     """Deploys the new version after a few attempts, and rolls it back if it diverges before it has written anything."""
-    random = Random(seed)
-    versions, cluster, history = Generator(random).versions(), Cluster(random), History()
-    deploy_at, upgrade_at = random.choice([2, 2, 2, 3, 3, 4]), random.randint(2, 20)
+    random, versions, cluster, history = run.random, run.versions, run.cluster, run.history
+    deploy_at, upgrade_at = random.choice([2, 2, 2, 3, 3, 4]), random.randint(2, 10)
+    level_5_at = random.choice([1, 1, 1, 5])
     program, is_protected = versions.old, True
-    failed_inputs: set[int] = set()
     for number in itertools.count(1):
+        cluster.accepts_held_entries = number >= level_5_at
         if number == upgrade_at:
-            cluster.drop_fingerprints()
+            random.choice([cluster.drop_fingerprints, cluster.use_earlier_hashes])()
         if number == deploy_at:
             program = versions.new
         breaks_rules = program is versions.new and versions.breaks_rules
-        model, name = Model(cluster), f"seed {seed} (change: {versions.change}), attempt {number}"
-        try:
-            attempt = model.attempt(name, repaired(program, failed_inputs))
-        except RunawayLoopError:
-            must(breaks_rules and model.reached & UNPROTECTED, f"{name}: the model gives a loop a wrong state")
-            return history
-        history.attempts.append(attempt)
-        history.reached |= model.reached
-        failed_inputs |= model.failed_inputs
-        complains = attempt.ends.diverged or attempt.warns or attempt.logs
-        must(breaks_rules or not complains, f"{name}: the model rejects a valid program")
+        attempt, has_compared = run.attempt(program)
+        if attempt is None:
+            return must(breaks_rules and not has_compared, f"{run.name}: the model gives a loop a wrong state")
         if attempt.ends.diverged:
-            if any(it.writes for it in history.attempts[deploy_at - 1 :]):
-                return history
+            must(breaks_rules, f"{run.name}: the model rejects a valid program")
+            if any(it.writes or it.starts for it in history.attempts[deploy_at - 1 :]):
+                return
             program, is_protected = versions.old, True
-        elif breaks_rules and model.reached & UNPROTECTED:
+        elif breaks_rules and not has_compared:
             is_protected = False
-        if attempt.ends.outcome == "succeeded" or attempt.ends.not_retryable:
+        if ends_run(attempt):
             break
-        cluster.pass_time()
     if is_protected:
-        found = (comparable(program, attempt.ends.output), sorted(cluster.effects))
-        correct = list(straight_outcomes(program, versions.old))
-        must(found in correct, f"{name}: the model ends with {found}, but an uninterrupted run with {correct[0]}")
+        run.verify_outcome(program)
         if breaks_rules:
             history.reached.add(Situation.FINISHED_AFTER_BREAKING_CHANGE)
         elif number > deploy_at and program is versions.old:
             history.reached.add(Situation.FINISHED_AFTER_ROLLBACK)
-    return history
 
 
-def straight_outcomes(program: Sequence[Operation], old: Sequence[Operation]) -> Iterator[tuple[Any, list[str]]]:
-    """The result and effects for each answer of the new guard, and each iteration at which the new code can start."""
-    bodies = [old[0]["body"]] * MAIN_ITERATIONS if old[0].get("loop") == MAIN_LOOP else []
-    for takes_new_branch, count in itertools.product((True, False), range(len(bodies) + 1)):
-        run = StraightRun(takes_new_branch, bodies[:count])
+def deploy_gradually(run: Run) -> None:
+    """Gives each attempt the old or the guarded code. The journal must follow one branch, which the latter finishes."""
+    versions = run.versions
+    for number in itertools.count(1):
+        program = versions.old if number <= MIXED_ATTEMPTS and run.random.random() < 0.5 else versions.new
+        attempt, _ = run.attempt(program)
+        if attempt is None or (attempt.ends.diverged and program is versions.new):
+            raise Failed(f"{run.name}: in the model, the guarded code cannot continue a run that the old code has had")
+        if ends_run(attempt):
+            break
+    run.verify_outcome(program)
+    if any(it.ends.diverged for it in run.history.attempts):
+        run.history.reached.add(Situation.FINISHED_AFTER_OLD_CODE_DIVERGED)
+
+
+def ends_run(attempt: Replay) -> bool:
+    return attempt.ends.outcome == "succeeded" or bool(attempt.ends.not_retryable)
+
+
+def straight_outcomes(program: Sequence[Operation], versions: Versions) -> Iterator[tuple[Any, list[str]]]:
+    """The result and effects for each answer of the new guard, and each version that an iteration can have had."""
+    choices: list[Sequence[Sequence[Operation]]] = [[]]
+    if versions.old[0].get("loop") == MAIN_LOOP:
+        old, new = versions.old[0]["body"], versions.new[0]["body"]
+        choices = [[old] * count for count in range(MAIN_ITERATIONS + 1)]
+        if versions.change == ROLLING:
+            choices = list(itertools.product((old, new), repeat=MAIN_ITERATIONS))
+    for takes_new_branch, bodies in itertools.product((True, False), choices):
+        run = StraightRun(takes_new_branch, bodies)
         yield comparable(program, run.result(program)), sorted(run.effects)
 
 

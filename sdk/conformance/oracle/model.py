@@ -2,14 +2,16 @@
 
 import itertools
 import re
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, NoReturn
 
-from ..fingerprints import Opaque, of_number, of_task
+from ..fingerprints import STEP_TYPE, Opaque, of_number, of_state, of_task
 from ..flow import DECLINED, DIVERGES, YIELDS, Ending, Operation, Replay
-from ..journal import STARTED, Child, Entry
+from ..held import is_guard
+from ..journal import Child, Entry, started
 from .cluster import Cluster
 from .outcomes import escape, items_of
 from .situations import Situation
@@ -31,27 +33,21 @@ class RunawayLoopError(Exception):
     """A loop has accepted the state of another one, from which it would end late or never."""
 
 
-@dataclass
-class Call:
-    kind: str
-    unnumbered: str
-    full: str
-    is_repeated: bool
-    has_mismatch: bool = False
-
-
 class Model:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, has_earlier_hash: bool) -> None:
         self.reached: set[Situation] = set()
         self.failed_inputs: set[int] = set()
         """The inputs of the steps whose bodies have failed."""
-        self._cluster = cluster
+        self.is_protected = True
+        """False once a call has taken an entry whose input the rules do not compare."""
+        self._cluster, self._has_earlier_hash = cluster, has_earlier_hash
         self._known = dict(cluster.journal)
-        self._unread = {name for name in self._known if not re.search("#changed|#tried", name)}
+        self._unread = {name for name in self._known if not is_guard(name)}
         self._started = cluster.started
         self._starts: list[Entry] = []
         self._prefix = ""
-        self._calls: list[Call] = []
+        self._uses: Counter[str] = Counter()
+        self._held: list[Entry] = []
         self._guards: dict[str, bool] = {}
         self._handles: dict[str, str] = {}
         self._should_yield = False
@@ -71,7 +67,6 @@ class Model:
             self._require_all_read()
         except Halt as halt:
             ending = halt.ending
-        warns = Situation.MISMATCH_TOLERATED in self.reached
         return Replay(
             name,
             program,
@@ -80,10 +75,9 @@ class Model:
             self._runs,
             writes=self._writes,
             starts=self._starts,
-            logs="has started" if Situation.STARTED_STEP_ABANDONED in self.reached else "",
             settled=self._settled,
             answers=self._answers,
-            warns=warns,
+            accepts_held_entries=self._cluster.accepts_held_entries,
         )
 
     def _all(self, program: Sequence[Operation]) -> list[Any]:
@@ -100,30 +94,30 @@ class Model:
     def _one(self, op: Operation) -> Any:
         match op:
             case {"step": name}:
-                return self._step(self._call("step", name), op)
+                return self._step(self._full_name(name), op)
             case {"sleep": name}:
-                self._wait("timer", self._call("timer", name).full, op["ms"])
+                self._wait("timer", self._full_name(name), op["ms"])
             case {"event": name}:
-                return self._wait("event", self._call("event", name).full, op.get("ms"))
+                return self._wait("event", self._full_name(name), op.get("ms"))
             case {"call": name}:
-                return self._result(self._task(self._call("child", name), op))
+                return self._result(self._task("child", self._full_name(name), op))
             case {"start": name}:
-                self._handles[name] = self._task(self._call("child", name), op)
+                self._handles[name] = self._task("child", self._full_name(name), op)
             case {"join": name}:
                 return self._result(self._handles[name])
             case {"id": name}:
                 number = self._known[self._handles[name]].child_number
                 return f"flow-task~child.{number}" if number else None
             case {"undo": name}:
-                self._task(self._call("undo", name), op)
+                self._task("undo", self._full_name(name), op)
             case {"release": name}:
-                self._release(self._call("change", name, "#released").full)
+                self._release(self._full_name(name, "#released"))
             case {"map": name}:
-                return self._map(self._call("map", name).full, op)
+                return self._map(self._full_name(name), op)
             case {"first": name}:
-                return self._first(self._call("first", name), op)
+                return self._first(self._full_name(name), op)
             case {"loop": name}:
-                return self._loop(self._call("loop", name), op)
+                return self._loop(self._full_name(name), op)
             case {"changed": name}:
                 is_new = self._guards[name] = self._changed(name)
                 self._all(op["then" if is_new else "else"])
@@ -138,38 +132,37 @@ class Model:
                 raise ProgramError(message)
         return None
 
-    def _step(self, call: Call, op: Operation) -> Any:
+    def _step(self, name: str, op: Operation) -> Any:
         fingerprint: int | Opaque = 0 if op.get("any_input") else Opaque(op["input"])
+        earlier_hash = of_number(op["input"]) if self._has_earlier_hash else None
+        start = None
+        if self._started and self._started.value == name.encode():
+            start, self._started = self._started, None
         first_try = 1
-        while timer := self._read("timer", f"{call.full}/retry-{first_try}"):
+        while timer := self._read("timer", f"{name}/retry-{first_try}"):
             self._result(timer.name)
             self.reached.add(Situation.RETRY_RESUMED)
             first_try += 1
-        started = self._known.get(f"{call.full}#tried")
-        if self._started and self._started.value == call.full.encode():
-            started, self._started = self._started, None
-        if recorded := self._read("step", call.full):
-            self._compare(call, fingerprint, recorded)
-            return self._result(call.full)
-        if started:
-            self._compare(call, fingerprint, started)
+        if recorded := self._read("step", name):
+            self._compare(fingerprint, recorded, earlier_hash)
+            return self._result(name)
+        if start:
+            self._compare(fingerprint, start, earlier_hash)
             self.reached.add(Situation.STARTED_STEP_RESUMED)
-            fingerprint = fingerprint and (started.fingerprint or fingerprint)
         self._require_may_start()
-        if self._started:
-            self._known.setdefault(f"{self._started.value.decode()}#tried", self._started)
-            self._started = None
-            self.reached.add(Situation.STARTED_STEP_ABANDONED)
-        # Rust cannot see a step read its key, and records the start early only if it has an input.
-        if op.get("reads_key") and fingerprint:
-            self._cluster.end_started(call.full)
-            self._cluster.started = Entry("change", STARTED, call.full.encode(), fingerprint=fingerprint)
+        if self._held:
+            self.reached.add(Situation.GUARD_WRITTEN_WITH_START)
+            self._write([started(name, fingerprint)])
+            # The step runs whatever the answer says.
+            self._should_yield = False
+        elif op.get("reads_key"):
+            self._cluster.started = started(name, fingerprint)
             self._starts.append(self._cluster.started)
-        entry = Entry("step", call.full, op["value"], fingerprint=fingerprint)
-        if not self._try_body(call.full, op, first_try):
+        entry = Entry("step", name, op["value"], fingerprint=fingerprint)
+        if not self._try_body(name, op, first_try):
             entry = replace(entry, value=DECLINED, state="failed")
         self._write([entry], effects_of(op))
-        return self._result(call.full)
+        return self._result(name)
 
     def _try_body(self, name: str, op: Operation, first_try: int) -> bool:
         """Runs a step's body until it has an outcome to record, and returns whether it has succeeded."""
@@ -195,16 +188,16 @@ class Model:
             self._write([Entry(kind, name, state="pending", after_ms=ms)])
         return self._result(name)
 
-    def _task(self, call: Call, op: Operation) -> str:
-        entry = child(call.full, op["task"], op)
-        if recorded := self._read(call.kind, call.full):
-            self._compare(call, entry.fingerprint, recorded)
-        elif call.kind == "undo":
+    def _task(self, kind: str, name: str, op: Operation) -> str:
+        entry = child(name, op["task"], op)
+        if recorded := self._read(kind, name):
+            self._compare(entry.fingerprint, recorded)
+        elif kind == "undo":
             self._write([replace(entry, kind="undo", state="succeeded")], effects_of(op))
         else:
             self._require_may_start()
             self._write([entry], effects_of(op))
-        return call.full
+        return name
 
     def _release(self, name: str) -> None:
         if name in self._known:
@@ -214,7 +207,7 @@ class Model:
             self._write([Entry("change", name, fingerprint=0)])
 
     def _changed(self, guard: str) -> bool:
-        name = self._call("change", guard, "#changed").full
+        name = self._full_name(guard, "#changed")
         if name in self._known or self._unread:
             return name in self._known
         if self._started:
@@ -223,7 +216,11 @@ class Model:
         if self._guards.get(guard) is False:
             self.reached.add(Situation.GUARD_STAYED_FALSE)
             return False
-        self._write([Entry("change", name, fingerprint=0)])
+        if self._cluster.accepts_held_entries:
+            self._held.append(Entry("change", name, fingerprint=0))
+        else:
+            self.reached.add(Situation.GUARD_NOT_HELD)
+            self._write([Entry("change", name, fingerprint=0)])
         return True
 
     def _map(self, name: str, op: Operation) -> list[Any]:
@@ -232,12 +229,16 @@ class Model:
             Entry("child", f"{name}/{at}", state="pending", task=it, fingerprint=0)
             for at, it in enumerate(items_of(op))
         ]
-        if not (recorded := self._read("map", name)):
-            self._require_may_start()
-            self._write([Entry("map", name, fingerprint=marker, marker=marker), *items], effects_of(op))
-        elif recorded.marker != marker:
+        recorded = self._read("map", name)
+        if recorded and recorded.marker != marker:
             self._diverge(Situation.DIVERGED_ON_ITEMS)
         self._unread -= {item.name for item in items}
+        missing = [] if recorded else [Entry("map", name, fingerprint=marker, marker=marker)]
+        if missing := missing + [item for item in items if item.name not in self._known]:
+            self._require_may_start()
+            if self._held and items:
+                self._write([missing.pop(0)])
+            self._write(missing, effects_of(op))
         if self._has_pending(name):
             self._suspend(name)
         results = [self._result(item.name) for item in items]
@@ -245,8 +246,7 @@ class Model:
             self.reached.add(Situation.MAP_RETURNED)
         return results
 
-    def _first(self, call: Call, op: Operation) -> list[Any]:
-        name = call.full
+    def _first(self, name: str, op: Operation) -> list[Any]:
         keys = {f"{name}/{escape(key)}": key for key in (*op["tasks"], *op["events"])}
         candidates = [
             child(full, op["tasks"][key], op) if key in op["tasks"] else Entry("event", full, state="pending")
@@ -260,22 +260,22 @@ class Model:
         else:
             for candidate in candidates:
                 if (recorded := self._read(candidate.kind, candidate.name)) and candidate.task:
-                    self._compare(call, candidate.fingerprint, recorded)
+                    self._compare(candidate.fingerprint, recorded)
         won = f"{name}/{self._result(name).decode()}"
         if self._known[won].state == "pending":
             self._suspend(name)
         self.reached.add(Situation.RACE_WON)
         return [keys[won], self._result(won)]
 
-    def _loop(self, call: Call, op: Operation) -> Any:
-        name, number, state = call.full, 1, op["from"]
-        fingerprint: int | Opaque | None = 0 if op.get("any_input") else of_number(state)
+    def _loop(self, name: str, op: Operation) -> Any:
+        number, state = 1, op["from"]
+        fingerprint: int | Opaque | None = 0 if op.get("any_input") else of_state(state)
         if recorded := self._read("loop", name):
-            self._compare(call, fingerprint, recorded)
+            self._compare(fingerprint, recorded, of_number(state))
             return recorded.value
         start = next((it for it in self._unread if re.fullmatch(rf"{re.escape(name)}/\d+", it)), "")
         if recorded := self._read("loop", start):
-            self._compare(call, fingerprint, recorded)
+            self._compare(fingerprint, recorded, of_number(state))
             self.reached.add(Situation.LOOP_RESUMED)
             number, state, fingerprint = int(start.rpartition("/")[2]), recorded.value, recorded.fingerprint
             if not 0 < op["times"] - state <= ITERATIONS_MAX:
@@ -302,16 +302,12 @@ class Model:
             self.reached.add(Situation.ITERATION_AWAITS_CHILD)
             self._suspend(name)
 
-    def _call(self, kind: str, name: str, suffix: str = "") -> Call:
+    def _full_name(self, name: str, suffix: str = "") -> str:
         if (escaped := escape(name)) != name:
             self.reached.add(Situation.NAME_ESCAPED)
         unnumbered = self._prefix + escaped + suffix
-        earlier = [it for it in self._calls if it.unnumbered == unnumbered]
-        if any(it.has_mismatch and it.kind == kind for it in earlier):
-            self._diverge(Situation.DIVERGED_AFTER_MISMATCH)
-        full = f"{unnumbered}#{len(earlier) + 1}" if earlier else unnumbered
-        self._calls.append(Call(kind, unnumbered, full, any(it.kind == kind for it in earlier)))
-        return self._calls[-1]
+        self._uses[unnumbered] += 1
+        return f"{unnumbered}#{use}" if (use := self._uses[unnumbered]) > 1 else unnumbered
 
     def _read(self, kind: str, name: str) -> Entry | None:
         self._unread.discard(name)
@@ -319,23 +315,21 @@ class Model:
             self._diverge(Situation.DIVERGED_ON_KIND)
         return entry
 
-    def _compare(self, call: Call, fingerprint: int | Opaque | None, entry: Entry) -> None:
+    def _compare(self, fingerprint: int | Opaque | None, entry: Entry, earlier_hash: int | None = None) -> None:
         (own_type, own_input), (its_type, its_input) = parts(fingerprint), parts(entry.fingerprint)
-        if not own_input:
-            self.reached.add(Situation.CALL_WITHOUT_FINGERPRINT)
-            return
-        if not its_input:
-            self.reached.add(Situation.ENTRY_WITHOUT_FINGERPRINT)
-        if its_type in (0, own_type) and its_input in (0, own_input):
-            return
-        if entry.kind == "child" and its_type != own_type:
-            self._diverge(Situation.DIVERGED_ON_CHILD_TYPE)
-        if call.is_repeated:
-            self._diverge(Situation.DIVERGED_ON_EARLIER_CALL)
-        if (second := f"{call.full}#2") in self._unread and self._known[second].kind == call.kind:
-            self._diverge(Situation.DIVERGED_ON_SECOND_ENTRY)
-        call.has_mismatch = True
-        self.reached.add(Situation.MISMATCH_TOLERATED)
+        if not own_input or not its_input:
+            self.reached.add(Situation.ENTRY_WITHOUT_FINGERPRINT if own_input else Situation.CALL_WITHOUT_FINGERPRINT)
+            self.is_protected = False
+        elif entry.kind in ("child", "undo"):
+            if its_input != own_input:
+                self._diverge(Situation.DIVERGED_ON_INPUT)
+            if its_type not in (0, own_type):
+                self._diverge(Situation.DIVERGED_ON_CHILD_TYPE)
+        elif fingerprint != entry.fingerprint:
+            if not (its_input == earlier_hash if earlier_hash else its_type != STEP_TYPE):
+                self._diverge(Situation.DIVERGED_ON_INPUT)
+            self.reached.add(Situation.OLD_ENTRY_MATCHED)
+            self.is_protected &= earlier_hash is not None
 
     def _result(self, name: str) -> Any:
         entry = self._known[name]
@@ -350,8 +344,14 @@ class Model:
 
     def _write(self, entries: list[Entry], effects: Sequence[str] = ()) -> None:
         self._require_all_read()
-        self._writes.append(entries)
-        answer = self._cluster.write(entries, effects)
+        guards = [it for it in self._held if not it.name.startswith(f"{entries[0].forget}/")]
+        if guards != self._held:
+            self.reached.add(Situation.GUARD_FORGOTTEN)
+        if guards and entries[0].kind != "change":
+            self.reached.add(Situation.GUARD_WRITTEN_WITH_ENTRY)
+        self._held = []
+        self._writes.append(guards + entries)
+        answer = self._cluster.write(guards + entries, effects)
         if isinstance(answer, Situation):
             self.reached.add(answer)
             is_refused = answer is Situation.WRITE_REFUSED
@@ -359,7 +359,7 @@ class Model:
             raise Halt(Ending("failed", error=REFUSAL) if is_refused else Ending("timed_out"))
         self._answers[len(self._writes)], self._should_yield = answer, answer["should_yield"]
         for entry in entries:
-            stored = self._cluster.journal[entry.name]
+            stored = self._cluster.journal.get(entry.name, entry)
             if entry.kind == "child":
                 stored = replace(stored, state="pending")
             elif stored.state != entry.state:
@@ -371,6 +371,8 @@ class Model:
     def _require_all_read(self) -> None:
         if self._unread:
             self._diverge(Situation.DIVERGED_ON_UNREAD_ENTRY)
+        if self._started:
+            self._diverge(Situation.DIVERGED_ON_STARTED_STEP)
 
     def _require_may_start(self) -> None:
         self._require_all_read()
@@ -393,4 +395,4 @@ def child(name: str, task: Child, op: Operation) -> Entry:
 
 def parts(fingerprint: int | Opaque | None) -> tuple[int, int | Opaque]:
     """The TYPE and the INPUT of a fingerprint."""
-    return (0, fingerprint) if isinstance(fingerprint, Opaque) else divmod(fingerprint or 0, 1 << 32)
+    return (STEP_TYPE, fingerprint) if isinstance(fingerprint, Opaque) else divmod(fingerprint or 0, 1 << 32)

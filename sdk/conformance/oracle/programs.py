@@ -16,7 +16,11 @@ Block = list[dict[str, Any]]
 NAMES = [*"aaabbbccdd", "a/1", "a#2", "5%", "5%\t\u00e9", "\u20ac" * 40]
 CALLS = ["step"] * 4 + ["flaky", "failing", "sleep", "event", "call", "start", "undo", "map", "first", "replaying"]
 COMPOUNDS = ["loop", "loop", "try"]
-VALID_CHANGES = ["none", "guard", "guard"]
+# The calls whose first entry has the name that the generator chooses.
+BRANCHES = ["step", "step", "flaky", "failing", "sleep", "call", "start", "undo", "map", "first", "loop"]
+# The change whose old and new versions run side by side.
+ROLLING = "rolling"
+VALID_CHANGES = ["none", "guard", "guard", ROLLING, ROLLING]
 CHANGES = [*VALID_CHANGES, "shrink", "shrink", "reorder", "reorder", "insert", "rename", "input", "input", "type"]
 NAMED = ("step", "sleep", "event", "call", "start", "join", "id", "undo", "release", "map", "first", "loop")
 # The guard that a change adds.
@@ -42,8 +46,8 @@ class Generator:
         self._random = random
         # Each call has its own input and result, so that it shows if one gets the entry of another.
         self._inputs = itertools.count(1)
-        self._opt_out_rate = random.choice([0, 0, 0, 0, 0.4])
         self._change = random.choice(CHANGES)
+        self._opt_out_rate = 0 if self._change == ROLLING else random.choice([0, 0, 0, 0, 0.4])
         # A change that moves a guard can make it false, and a straight run would not know where.
         self._compounds = [*COMPOUNDS, "changed"] if self._change in VALID_CHANGES else COMPOUNDS
 
@@ -57,10 +61,19 @@ class Generator:
             old.insert(random.randint(1, len(old)), self._block(1, "sleep"))
         else:
             old = [self._block(0) for _ in range(random.randint(2, 5))]
-        programs = [flatten(old), flatten(self._changed(deepcopy(old), change))]
+        old, new = self._with_branches(old) if change == ROLLING else (old, self._changed(deepcopy(old), change))
+        programs = [flatten(old), flatten(new)]
         if random.random() < 0.15:
             programs = [[{"loop": MAIN_LOOP, "from": 0, "times": MAIN_ITERATIONS, "body": it}] for it in programs]
         return Versions(programs[0], programs[1], change)
+
+    def _with_branches(self, blocks: list[Block]) -> tuple[list[Block], list[Block]]:
+        """Adds, removes or replaces a call behind a guard. Its name is unique, so that old code sees the difference."""
+        random = self._random
+        before, after = blocks[: random.randint(0, 1)], blocks[1:3]
+        old, new = (self._block(1, random.choice(BRANCHES), name) for name in ("old", "new"))
+        old, new = random.choice([(old, new), (old, new), ([], new), (old, [])])
+        return [*before, old, *after], [*before, [{"changed": NEW_GUARD, "then": new, "else": old}], *after]
 
     def _changed(self, blocks: list[Block], change: str) -> list[Block]:
         # An early block is more likely to be recorded when the change is deployed.
@@ -148,7 +161,8 @@ class Generator:
                 looped = [{"loop": name, "from": number, "times": number + 1, "body": body}]
                 return [{"try": random.choice([body, looped]), "finally": self._block(2)}]
             case "changed":
-                return [{"changed": "v1", "then": self._body(depth), "else": []}]
+                guard = {"changed": "v1", "then": random.choice([self._body(depth), []]), "else": []}
+                return [random.choice([guard, {"loop": name, "from": number, "times": number + 1, "body": [guard]}])]
             case _:
                 return [{"replaying": True}]
 

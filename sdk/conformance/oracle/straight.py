@@ -28,10 +28,10 @@ def effects_of(op: Operation) -> list[str]:
 
 
 class StraightRun:
-    def __init__(self, takes_new_branch: bool, old_bodies: Sequence[Sequence[Operation]]) -> None:
-        """`old_bodies` replace the body in the first iterations of the main loop, which ran before a deploy."""
+    def __init__(self, takes_new_branch: bool, bodies: Sequence[Sequence[Operation]]) -> None:
+        """`bodies` replace the body in the first iterations of the main loop, which another version may have run."""
         self.effects: list[str] = []
-        self._takes_new_branch, self._old_bodies = takes_new_branch, list(old_bodies)
+        self._takes_new_branch, self._bodies = takes_new_branch, list(bodies)
         self._handles: dict[str, Child] = {}
 
     def result(self, program: Sequence[Operation]) -> list[Any] | None:
@@ -80,7 +80,7 @@ class StraightRun:
                 return is_new
             case {"loop": name}:
                 for _ in range(op["from"], op["times"]):
-                    self._all(self._old_bodies.pop() if name == MAIN_LOOP and self._old_bodies else op["body"])
+                    self._all(self._bodies.pop(0) if name == MAIN_LOOP and self._bodies else op["body"])
                 return op["times"]
             case {"try": body}:
                 self.result(body)
