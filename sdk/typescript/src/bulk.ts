@@ -223,12 +223,6 @@ export async function act(
     const page = await send({ seen, asOf, pageToken });
     add(page);
     hasMissed ||= page.partial;
-    if (page.warned > 0) {
-      const first = page.retryWarnings.join('; ');
-      process.emitWarning(`${page.warned} of the retried tasks may repeat an effect: ${first}`, {
-        code: 'REPEATED_WORK',
-      });
-    }
     await report();
     pageToken = page.nextPageToken;
   } while (pageToken);

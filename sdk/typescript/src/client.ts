@@ -400,10 +400,7 @@ export class Client {
     if (from === '') throw new TypeError('retry: from is empty; pass the name of a call, or leave it out');
     const payload = encode(options.payload, { type: '', name: 'payload' });
     const ask = { id, run, allSteps, fromStep: from, payload, requestId: randomUUID() };
-    const task = await this.#calls.ask(service.retryTask, ask, { signal });
-    for (const warning of task.retryWarnings)
-      process.emitWarning(`retry of ${id}: ${warning}`, { code: 'REPEATED_WORK' });
-    return taskInfo(this.#calls, task);
+    return taskInfo(this.#calls, await this.#calls.ask(service.retryTask, ask, { signal }));
   }
 
   /** Holds a task's runs and stops its clock, until `resume`. What runs goes on. */
