@@ -21,6 +21,7 @@ class Cluster:
         self.journal: dict[str, Entry] = {}
         self.started: Entry | None = None
         self.accepts_held_entries = True
+        self.fault_rate = 0.12
         self.effects: list[str] = []
         """The work that committed writes have recorded or started."""
         self._random = random
@@ -28,7 +29,7 @@ class Cluster:
 
     def write(self, entries: Sequence[Entry], effects: Sequence[str]) -> dict[str, Any] | Situation:
         """Returns the fields of the answer other than `waits`, or the fault that prevents one."""
-        fault = self._random.choice(FAULTS) if self._random.random() < 0.12 else None
+        fault = self._random.choice(FAULTS) if self._random.random() < self.fault_rate else None
         if fault is not None and fault is not Situation.ANSWER_LOST:
             return fault
         self.effects += effects

@@ -103,7 +103,10 @@ def deploy_gradually(run: Run) -> None:
     """Gives each attempt the old or the guarded code. The journal must follow one branch, which the latter finishes."""
     versions = run.versions
     for number in itertools.count(1):
-        program = versions.old if number <= MIXED_ATTEMPTS and run.random.random() < 0.5 else versions.new
+        is_mixed = number <= MIXED_ATTEMPTS
+        # Only an attempt that is cut short can leave the choice of the branch to another version.
+        run.cluster.fault_rate = 0.5 if is_mixed else 0
+        program = versions.old if is_mixed and run.random.random() < 0.5 else versions.new
         attempt, _ = run.attempt(program)
         if attempt is None or (attempt.ends.diverged and program is versions.new):
             raise Failed(f"{run.name}: in the model, the guarded code cannot continue a run that the old code has had")

@@ -16,6 +16,7 @@ Block = list[dict[str, Any]]
 NAMES = [*"aaabbbccdd", "a/1", "a#2", "5%", "5%\t\u00e9", "\u20ac" * 40]
 CALLS = ["step"] * 4 + ["flaky", "failing", "sleep", "event", "call", "start", "undo", "map", "first", "replaying"]
 COMPOUNDS = ["loop", "loop", "try"]
+ROWS = ["step", "flaky", "flaky", "call", "call", "start", "undo", "first", "first", "loop", "map"]
 # The calls whose first entry has the name that the generator chooses.
 BRANCHES = ["step", "step", "flaky", "failing", "sleep", "call", "start", "undo", "map", "first", "loop"]
 # The change whose old and new versions run side by side.
@@ -55,7 +56,7 @@ class Generator:
         random, change = self._random, self._change
         if random.random() < (0.2 if change in VALID_CHANGES else 0.6):
             # The same call for each row of a list.
-            kind = random.choice(["step", "step", "call", "call", "start", "undo", "first", "first", "loop", "map"])
+            kind = random.choice(ROWS)
             name = random.choice(NAMES)
             old = [self._block(1, kind, name) for _ in range(random.randint(3, 4))]
             old.insert(random.randint(1, len(old)), self._block(1, "sleep"))
@@ -70,7 +71,7 @@ class Generator:
     def _with_branches(self, blocks: list[Block]) -> tuple[list[Block], list[Block]]:
         """Adds, removes or replaces a call behind a guard. Its name is unique, so that old code sees the difference."""
         random = self._random
-        before, after = blocks[: random.randint(0, 1)], blocks[1:3]
+        before, after = blocks[: random.choice([0, 0, 1])], blocks[1:2]
         old, new = (self._block(1, random.choice(BRANCHES), name) for name in ("old", "new"))
         old, new = random.choice([(old, new), (old, new), ([], new), (old, [])])
         return [*before, old, *after], [*before, [{"changed": NEW_GUARD, "then": new, "else": old}], *after]
