@@ -35,7 +35,6 @@ from dtask.errors import (
 from dtask.events import Event
 from dtask.graph import Workflow, WorkflowStep, step, steps
 from dtask.model import JournalChange, Progress, Run, Step, Task
-from dtask.notices import UsageWarning
 from dtask.operations import BulkResult, WorkerInfo
 from dtask.outcome import Outcome
 from dtask.queues import AsyncQueue, Queue, QueueCounts
@@ -52,7 +51,7 @@ __all__ = [
     "Fail", "FieldError", "Invalid", "NotFound", "OutcomeUnknown", "Run", "Step", "Submitted", "Task", "TaskCancelled",
     "TaskFailed", "TaskFunction", "Unreachable", "Upstream", "Worker", "call", "step", "steps",
     "ScheduleChange", "Submission", "SyncFailed", "Workflow", "WorkflowStep",
-    "ResultInexact", "ResultRefused", "UsageWarning", "ValueRefused",
+    "ResultInexact", "ResultRefused", "ValueRefused",
     "AsyncQueue", "BulkResult", "Event", "Outcome", "Progress", "Queue", "QueueCounts", "Retry", "WorkerInfo",
     "Child", "Done", "Flow", "JournalChange", "Suspended", "TimedOut", "idempotency_key",
     "StoreError", "shared",

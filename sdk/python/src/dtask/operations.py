@@ -18,7 +18,6 @@ from dtask.errors import DTaskError, incomplete, refusal
 from dtask.events import Event, watch
 from dtask.model import Progress, Status, Task, status_numbers
 from dtask.nodes import Nodes
-from dtask.notices import log
 from dtask.option_values import choice, flag, mapping, named, nonempty, texts
 from dtask.search import Search
 from dtask.search import add as add_search
@@ -275,9 +274,6 @@ class Operations:
                     )
                 return _bulk_result(pages)
             pages.append(await self._act_on_page(request))
-            if pages[-1].warned:
-                first = "; ".join(pages[-1].retry_warnings)
-                log.warning("%d of the retried tasks may repeat an effect: %s", pages[-1].warned, first)
             request.page_token, request.retry = pages[-1].next_page_token, False
             processed += pages[-1].done + pages[-1].refused
 

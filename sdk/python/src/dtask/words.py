@@ -21,7 +21,6 @@ from dtask.context import current
 from dtask.errors import DTaskError, FieldError, incomplete, own_successor, refusal, task_failure
 from dtask.middleware import Middleware
 from dtask.model import ENDED, JournalChange, Progress, Run, Status, Step, Task, status_numbers
-from dtask.notices import log
 from dtask.operations import Operations
 from dtask.option_values import choice, flag, named, nonempty
 from dtask.pushed import Push
@@ -471,10 +470,7 @@ class Words(Operations):
         request = w.RetryTaskRequest(id=id, run=run, all_steps=all_steps, payload=body, request_id=str(uuid.uuid4()))
         if from_step is not None:
             request.from_step = named("from_step", nonempty, from_step)
-        task = await self._task("RetryTask", request)
-        for warning in task.message.retry_warnings:
-            log.warning("retry of %s: %s", id, warning)
-        return task
+        return await self._task("RetryTask", request)
 
     async def pause(self, id: str, note: str = "") -> Task:
         """Holds a task's runs and its clock until `resume`."""
