@@ -70,7 +70,7 @@ impl Context {
         Self { handle: self.handle.for_part(), _in_use: Some(in_use), ..self.clone() }
     }
 
-    /// Returns the value of type `T` that was passed to [`Worker::resource`](crate::Worker::resource).
+    /// Returns the worker's [resource](crate::Worker::resource) of type `T`.
     ///
     /// # Errors
     /// A retryable failure if the worker has none.

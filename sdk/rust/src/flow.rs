@@ -106,8 +106,8 @@ impl Flow {
         self.ask(name, Call::Changed(name.into())).await == Answer::Changed(true)
     }
 
-    /// Calls `body` with `input` and the state `initial`, and then with each state that it continues
-    /// with, until it breaks with the result. `body` makes its calls on the flow that it receives.
+    /// Calls `body` with `input` and the state `initial`, and then with each state that it
+    /// continues with, until it breaks with the result. It makes its calls on the flow it receives.
     ///
     /// Like that of a [step](Flow::step), `body` cannot capture variables. The journal keeps only
     /// the current iteration, so pass everything that a later one needs in the state. An iteration

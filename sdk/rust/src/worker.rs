@@ -108,8 +108,8 @@ impl Worker {
         self
     }
 
-    /// Shares a value with all attempts, which get it by its type from [`Context::resource`]. Use it
-    /// for a connection pool or a client that a [step](Flow::step) needs, and for no data of a run.
+    /// Shares a value with all attempts, which get it by its type from [`Context::resource`]. Use
+    /// it for a connection pool or a client that a [step](Flow::step) needs, not for a run's data.
     ///
     /// # Panics
     /// If the worker already has a resource of this type.
