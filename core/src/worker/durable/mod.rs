@@ -229,7 +229,7 @@ impl Replay {
             }
             (Progress::InStep(step), _) => Err(overlap(&format!("the step `{}`", step.name))),
             (Progress::Writing(_), _) => Err(overlap("another call")),
-            (Progress::Idle, call @ (Call::Step { .. } | Call::Changed(_))) => self.begin(call),
+            (Progress::Idle, call @ Call::Step { .. }) => self.begin(call),
             (Progress::Idle, call) => match self.held.result.take() {
                 Some(it) => Ok(Answer::Write(self.write_result(it, Then::Call(Box::new(call))))),
                 None => self.begin(call),
