@@ -7,7 +7,7 @@ import asyncio
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from concurrent.futures import Executor
 from contextlib import suppress
 from typing import Any, NoReturn
@@ -19,7 +19,7 @@ from dtask.context import Context, current
 from dtask.durable.flow import Flow
 from dtask.durable.flow_steps import Steps
 from dtask.durable.flow_values import EventMismatch
-from dtask.durable.replay import Replay, ReplayError
+from dtask.durable.replay import Commit, Replay, ReplayError, refused
 from dtask.durable.signature import DurableSignature
 from dtask.errors import DTaskError, NotFound, Suspended
 from dtask.model import status_numbers
@@ -45,7 +45,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(app: App, arguments: argparse.Namespace) -> int:
-    """Prints one line for each run that cannot continue, each warning and a summary, and returns the exit status."""
+    """Prints one line for each problem of each run and a summary, and returns the exit status."""
     app.signatures()
     try:
         return loop.run(app._loader.take_loop(), _check(app, arguments.server, arguments.access))
@@ -55,7 +55,7 @@ def run(app: App, arguments: argparse.Namespace) -> int:
 
 
 async def _check(app: App, server: str | None, access: str | None) -> int:
-    checked = broken = warned = 0
+    checked = broken = 0
     skipped: Counter[str] = Counter()
     async with AsyncClient(server, access=access if server or access else app.access) as client:
         request = api.ListTasksRequest(status=_UNFINISHED, page_size=_PAGE_SIZE, view=t.VIEW_BRIEF)
@@ -66,19 +66,18 @@ async def _check(app: App, server: str | None, access: str | None) -> int:
                     continue
                 # The task may have been deleted since it was listed.
                 with suppress(NotFound):
-                    async for run, problem, warnings in _check_task(app, client, task.id):
-                        checked, broken, warned = checked + 1, broken + bool(problem), warned + len(warnings)
-                        for line in filter(None, [problem, *(f"warning: {it}" for it in warnings)]):
+                    async for run, problems in _check_task(app, client, task.id):
+                        checked, broken = checked + 1, broken + bool(problems)
+                        for line in problems:
                             print(f"{task.id} run {run.run} ({task.type}): {line}")
     for type, count in sorted(skipped.items()):
         print(f"not checked: the app has no function {type!r}, which is the type of {_counted(count, 'durable task')}")
-    summary = f"checked {_counted(checked, 'run')}: {broken or 'none'} would diverge"
-    print(f"{summary}; {_counted(warned, 'warning')}" if warned else summary)
+    print(f"checked {_counted(checked, 'run')}: {broken or 'none'} would diverge")
     return 1 if broken else 0
 
 
-async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[tuple[t.Run, str, list[str]]]:
-    """Yields each run that a worker may still replay, with its problem or an empty string, and its warnings."""
+async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[tuple[t.Run, list[str]]]:
+    """Yields each run that a worker may still replay, with its problems."""
     # Importing the test kit is too slow for every start of a worker.
     from dtask.testing import capture
 
@@ -89,14 +88,12 @@ async def _check_task(app: App, client: AsyncClient, id: str) -> AsyncIterator[t
         runs = [it async for page in client._pages("ListRuns", request, api.ListRunsResponse) for it in page.runs]
     for run in runs:
         if run.status in _UNFINISHED and (entries := await _entries(client, id, run.run)) is not None:
-            warnings: list[str] = []
             # Code outside steps must not reach the cluster either.
             with capture(app):
-                replaying = _replay(app.tasks[task.type].signature, task, run, entries, warnings.extend)
-                problem = await asyncio.create_task(replaying)
-            if problem and run.cause in (t.RUN_CAUSE_TRIGGER, t.RUN_CAUSE_RETRY):
-                problem += " (replayed with the task's arguments; this run may have its own)"
-            yield run, problem, warnings
+                problems = await asyncio.create_task(_replay(app.tasks[task.type].signature, task, run, entries))
+            if problems and run.cause in (t.RUN_CAUSE_TRIGGER, t.RUN_CAUSE_RETRY):
+                problems[-1] += " (replayed with the task's arguments; this run may have its own)"
+            yield run, problems
 
 
 async def _entries(client: AsyncClient, id: str, run: int) -> list[w.JournalEntry] | None:
@@ -143,29 +140,34 @@ class _ReadOnlyFlow(Flow):
     _steps_class = _ReadOnlySteps
 
 
-async def _replay(
-    signature: Signature,
-    task: t.Task,
-    run: t.Run,
-    entries: list[w.JournalEntry],
-    warn: Callable[[list[str]], object] = lambda _: None,
-) -> str:
-    """Returns the problem of a run, if it has one, and passes its warnings to `warn`."""
+class _ListingReplay(Replay):
+    """Continues past a refused call with its recorded result, so that one check finds all of them."""
+
+    def __init__(self, context: Context, journal: w.RunJournal, commit: Commit) -> None:
+        super().__init__(context, journal, commit)
+        self.problems: dict[str, None] = {}
+
+    def refuse(self, reason: str) -> None:
+        self.problems[str(refused(reason))] = None
+
+
+async def _replay(signature: Signature, task: t.Task, run: t.Run, entries: list[w.JournalEntry]) -> list[str]:
+    """Returns the problems of a run."""
     if not isinstance(signature, DurableSignature):
-        return "the function is no longer durable"
+        return ["the function is no longer durable"]
     assignment = w.AttemptAssignment(task_id=task.id, task_name=task.name, kind=task.type, payload=task.payload)
     assignment.run, assignment.attempt, assignment.scheduled_for_us = run.run, run.attempts + 1, run.scheduled_for
     assignment.moved_from_us = run.moved_from
     assignment.queue, assignment.timezone = task.queue, task.timezone if task.cron_expr else ""
     assignment.tags.update(task.tags)
     assignment.journal.entries.extend(entries)
-    problem, replay = await replay_attempt(signature, assignment)
-    warn([] if problem else replay.warnings)
-    return problem
+    # The replay then continues past a new guard, to the first call of its branch.
+    assignment.journal.accepts_held_entries = True
+    return (await replay_attempt(signature, assignment))[0]
 
 
-async def replay_attempt(signature: DurableSignature, assignment: w.AttemptAssignment) -> tuple[str, Replay]:
-    """Replays a journal without the app's middleware, which may have effects. The problem is empty if there is none."""
+async def replay_attempt(signature: DurableSignature, assignment: w.AttemptAssignment) -> tuple[list[str], Replay]:
+    """Returns the problems of a journal's replay. It leaves out the app's middleware, which may have effects."""
     entries = assignment.journal.entries
     context = Context.of(assignment, time.time_ns() // 1000, lambda _: None)
     reset = {it.name: it.child_number or 1 for it in entries if it.state == w.ENTRY_STATE_RESET}
@@ -175,7 +177,7 @@ async def replay_attempt(signature: DurableSignature, assignment: w.AttemptAssig
         number = reset.get(write.entries[0].name)
         return w.JournalWritten(child_number=number) if number else await _stop()
 
-    replay = Replay(context, entries, commit)
+    replay = _ListingReplay(context, assignment.journal, commit)
     context._flow = _ReadOnlyFlow(context, replay, signature._values, Executor())
     current.set(context)
     await context._load(None if signature._store is None else ReadOnly(signature._store), blocking=False)
@@ -183,14 +185,14 @@ async def replay_attempt(signature: DurableSignature, assignment: w.AttemptAssig
         signature.decode(context.body)
         await signature._invoke(context)
     except (PayloadMismatch, EventMismatch, ReplayError) as error:
-        return str(error), replay
+        replay.problems[str(error)] = None
     except Suspended:
         pass
     except Exception as error:
         # After its whole journal, a run may fail as it would have with the earlier code.
         if replay.is_replaying:
-            return f"the replay raised {error!r}", replay
-    return "", replay
+            replay.problems[f"the replay raised {error!r}"] = None
+    return list(replay.problems), replay
 
 
 def _counted(count: int, noun: str) -> str:

@@ -7,11 +7,13 @@ Parts:
     signature       Runs the function as a task, and turns a halt into the ending of its attempt.
     flow            The calls that the function makes. `flow_calls` runs them one at a time, and keeps the halt.
     replay          The journal of one attempt: which entry a call reads, and when it may write a new one.
+    writer          Commits the writes, and holds guards and a step's result back for the next one.
+    timers          Records the timeouts that the function has entered, so that a wait inside one is refused.
     flow_steps      Steps, with their retries. `step_keys` gives each one its idempotency key.
     children        Children, maps, races and compensations.
     flow_values     Encodes and decodes recorded values by the function's annotations.
     entry_identity  The names and fingerprints of entries.
-    step_inputs     Finds a step's input, with `snapshots` for values, and `call_site` and `bytecode` for code.
+    step_inputs     Hashes the input of a step or a loop, or refuses the call. `outside` finds the exempt objects.
 
 Callers:
     `App.durable` creates a `DurableSignature`. For each attempt, `dtask.worker.handlers` calls its `attach` with the
@@ -20,8 +22,9 @@ Callers:
     writing, and `dtask.testing.faults` injects faults between the calls.
 
 Invariants:
-    - A call returns only after the leader has answered its write. It returns the recorded value, also in the attempt
-      that recorded it, so that the first attempt and a replay cannot differ.
+    - A step starts and an attempt ends only after the leader has answered the write of each earlier result.
+    - A call returns the recorded value, also in the attempt that recorded it, so that a replay cannot differ.
+    - No call gets the result or the key of another input, unless it has opted out or 0.4.0 has recorded its entry.
     - The first halt (a suspension, a step's exception or a `ReplayError`) decides how the attempt ends, even if the
       function catches it.
     - Journals outlive a deploy. Entry names, fingerprints and the names of error classes must not change.

@@ -87,14 +87,14 @@ class Children:
         """The latest task that was encoded. The items of a map usually share it, which saves memory."""
 
     async def start(self, name: str, call: Call[T], any_input: bool) -> Child[T]:
-        named = self._replay.name(name, w.ENTRY_KIND_CHILD)
-        _check_call(name := named.full, call)
-        entry = self._replay.take_matching(named, fingerprint := self._fingerprint(name, call, any_input))
+        _check_call(name := self._replay.name(name), call)
+        kind, fingerprint = w.ENTRY_KIND_CHILD, self._fingerprint(name, call, any_input)
+        entry = self._replay.take_matching(name, kind, fingerprint)
         if entry is None or entry.state == w.ENTRY_STATE_RESET:
-            self._replay.check_may_start(name, named.kind, is_new=entry is None)
-            new = pending(name, named.kind, value=call.payload, fingerprint=self._replay.recordable(fingerprint))
+            self._replay.check_may_start(name, kind, is_new=entry is None)
+            new = pending(name, kind, value=call.payload, fingerprint=fingerprint)
             answer = await self._replay.write_all([new], [self._task(name, call)], is_new=entry is None)
-            entry = pending(name, named.kind, child_number=answer.child_number)
+            entry = pending(name, kind, child_number=answer.child_number)
         self._replay.note_child(entry)
         return Child(entry, call.reader, tuple(self._replay.scopes), self._replay.context.task_id)
 
@@ -110,14 +110,14 @@ class Children:
         return _failure(child._entry) or self._result(child._entry, child._reader)
 
     async def undo(self, name: str, call: Call[Any], any_input: bool) -> None:
-        named = self._replay.name(name, w.ENTRY_KIND_UNDO)
-        _check_call(name := named.full, call)
-        if self._replay.take_matching(named, fingerprint := self._fingerprint(name, call, any_input)) is None:
-            entry = succeeded(name, named.kind, call.payload, self._replay.recordable(fingerprint))
+        _check_call(name := self._replay.name(name), call)
+        fingerprint = self._fingerprint(name, call, any_input)
+        if self._replay.take_matching(name, w.ENTRY_KIND_UNDO, fingerprint) is None:
+            entry = succeeded(name, w.ENTRY_KIND_UNDO, call.payload, fingerprint)
             await self._replay.write_all([entry], [self._task(name, call)])
 
     async def map(self, name: str, given: Iterable[Call[Any]]) -> Any:
-        name = self._replay.name(name, w.ENTRY_KIND_MAP).full
+        name = self._replay.name(name)
         calls, marker = await _collect(name, given)
         recorded = self._replay.take(name, w.ENTRY_KIND_MAP)
         if recorded is not None and not _is_same_map(recorded, marker):
@@ -137,6 +137,9 @@ class Children:
         head = [marker] if recorded is None else []
         if head or unwritten:
             self._replay.check_may_start(name, w.ENTRY_KIND_MAP, is_new=is_new)
+        if head and self._replay.writer.guards:
+            # A full write would have no room for them.
+            await self._replay.write_all([head.pop()])
         await self._write_items(head, unwritten, is_new=is_new)
         if unwritten or any(it.state == w.ENTRY_STATE_PENDING for it in entries):
             self._replay.suspend(name)
@@ -169,20 +172,17 @@ class Children:
         timeout: Duration | None,
         any_input: bool,
     ) -> Any:
-        named = self._replay.name(name, w.ENTRY_KIND_FIRST)
-        candidates = _candidates(name := named.full, tasks, events)
+        candidates = _candidates(name := self._replay.name(name), tasks, events)
         if (race := self._replay.take(name, w.ENTRY_KIND_FIRST)) is None:
-            self._replay.check_may_start(name, named.kind)
+            self._replay.check_may_start(name, w.ENTRY_KIND_FIRST)
             race, *entries = await self._write_race(name, candidates, timeout, any_input)
         else:
             entries = []
             for key, candidate in candidates.items():
                 kind = w.ENTRY_KIND_CHILD if isinstance(candidate, Call) else w.ENTRY_KIND_EVENT
                 task = self._fingerprint(f"{name}/{key}", candidate, any_input) if isinstance(candidate, Call) else 0
-                if (entry := self._replay.take(f"{name}/{key}", kind)) is None:
+                if (entry := self._replay.take_matching(f"{name}/{key}", kind, task)) is None:
                     raise diverged(f"reached the race `{name}` with the new candidate `{key}`")
-                if isinstance(candidate, Call):
-                    self._replay.compare(named, task, entry)
                 entries.append(entry)
             if other := self._replay.unread_candidate(name):
                 raise diverged(f"reached the race `{name}` without its recorded candidate `{other}`")
@@ -211,7 +211,7 @@ class Children:
             if isinstance(candidate, Call):
                 task = tasks.setdefault(self._task(f"{name}/{key}", candidate), len(tasks))
                 entries.append(pending(f"{name}/{key}", w.ENTRY_KIND_CHILD, value=candidate.payload, task=task))
-                entries[-1].fingerprint = self._replay.recordable(_fingerprint(candidate, any_input))
+                entries[-1].fingerprint = _fingerprint(candidate, any_input)
             else:
                 entries.append(pending(f"{name}/{key}", w.ENTRY_KIND_EVENT))
         answered = {it.name: it for it in (await self._replay.write_all(entries, tasks)).waits}
@@ -237,7 +237,8 @@ class Children:
             return error
         try:
             # A run that has continued with a command's output must get the same value again.
-            value = reader(from_stored(entry.value) if self._replay.is_replaying else from_result(entry.value, id))
+            stored = from_stored(entry.value) if self._replay.is_replaying else from_result(entry.value, id)
+            value = reader(stored.decode(errors="replace") if type(stored) is bytes else stored)
         except Exception as error:
             raise unreadable(entry, error) from None
         return without_sets(entry, value)
@@ -250,7 +251,7 @@ class Children:
                 f"{PAYLOAD_BYTES_MAX}; {STORE_ADVICE}"
             )
         try:
-            call._check_values()
+            (call := by_name.for_app(call, self._app))._check_values()
             encoded = _spec(call, self._app).SerializeToString(deterministic=True)
         except (TypeError, ValueError) as error:
             raise ReplayError(f"the task of `{name}` is invalid: {error}") from None

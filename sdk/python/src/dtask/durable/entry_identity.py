@@ -11,6 +11,8 @@ INPUT_MASK = (1 << INPUT_BITS) - 1
 # A file name that is not UTF-8 has lone surrogates.
 _RESERVED = re.compile(r"[/#\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _HASH_DIGITS = 16
+# A step or a loop has this in place of a type. Release 0.4.0 stored 0 there, or the hash of other data.
+_BODY_TYPE = 0xFFFF
 
 
 def escape_name(name: str) -> str:
@@ -42,6 +44,19 @@ def of_task(type: str, payload: bytes | None) -> int:
     return leading(sha256(utf8(type)).digest(), 2) << INPUT_BITS | (0 if payload is None else of_input(payload))
 
 
-def surrounded_by(input: int, surroundings: int) -> int:
-    """A step or a loop has no type, so those bits identify the other data that its body gets, given as a hash."""
-    return (surroundings and (surroundings & 0xFFFF or 1)) << INPUT_BITS | input
+def of_body(input: str) -> int:
+    """The fingerprint of a step or a loop."""
+    return _BODY_TYPE << INPUT_BITS | of_input(input.encode())
+
+
+def task_matches(fingerprint: int, recorded: int) -> bool:
+    """Whether a child or a compensation may take an entry."""
+    input = fingerprint & INPUT_MASK
+    return not (input and recorded & INPUT_MASK) or recorded in (fingerprint, input)
+
+
+def body_matches(fingerprint: int, recorded: int, earlier: int = 0) -> bool:
+    """Whether a step or a loop may take an entry or its key. `earlier` is the hash that 0.4.0 recorded, if known."""
+    if fingerprint == recorded or not (fingerprint and recorded & INPUT_MASK):
+        return True
+    return recorded & INPUT_MASK == earlier if earlier else recorded >> INPUT_BITS != _BODY_TYPE

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import builtins
 import copy
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Executor
 from datetime import datetime
-from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 from uuid import UUID
 
 from dtask.context import Context
-from dtask.durable.call_site import run_iteration
 from dtask.durable.children import Child, Children
 from dtask.durable.entry_identity import of_input
-from dtask.durable.flow_calls import Calls
-from dtask.durable.flow_steps import CallOptions, Steps, now_ms, random_uuid
+from dtask.durable.flow_calls import Calls, Halted
+from dtask.durable.flow_steps import CallOptions, Steps, check_unchanged, now_ms, random_uuid
 from dtask.durable.flow_values import Done, FlowValues, decode, encode, read_event
-from dtask.durable.replay import Replay, ReplayError
-from dtask.durable.step_inputs import StepInput
+from dtask.durable.replay import Replay, refused
+from dtask.durable.step_inputs import Refused, RunHandle, StepInput, check_loop_body
 from dtask.durable.step_keys import idempotency_key as idempotency_key
 from dtask.errors import Fail, TimedOut
 from dtask.spec import Call
@@ -33,9 +33,29 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 S = TypeVar("S")
+F = TypeVar("F", bound=Callable[..., Any])
 
 
-class Flow:
+def _checked(method: F) -> F:
+    """Makes an unknown or invalid option a divergence. As an exception, it would fail the run and undo its work."""
+
+    @wraps(method)
+    def checked(flow: Flow, /, *arguments: Any, **named: Any) -> Any:
+        try:
+            return method(flow, *arguments, **named)
+        except (TypeError, ValueError) as error:
+            flow._calls.stop(refused(f"the call flow.{method.__name__} is invalid: {error}"))
+            raise Halted from None
+
+    return checked  # type: ignore[return-value]
+
+
+def _caller() -> Mapping[str, Any]:
+    """In a method with `_checked`: the globals of the code that has called it."""
+    return sys._getframe(3).f_globals
+
+
+class Flow(RunHandle):
     """The calls of a durable function, which gets it by a parameter that is annotated `Flow`.
 
     Each attempt runs the function from its start, and a recorded call returns its result without running. Code outside
@@ -59,6 +79,7 @@ class Flow:
         """Whether the function has yet to reach a recorded call. Use it to skip log lines, but never calls."""
         return self._replay.is_replaying
 
+    @_checked
     def options(
         self,
         *,
@@ -73,7 +94,7 @@ class Flow:
         starts at `retry_delay`, by default 1 second, and doubles. `timeout` limits each try. Only steps take these.
 
         With `any_input`, a `step`, `call`, `start`, `undo`, `first` or `loop` takes its recorded result even if its
-        input differs in a replay.
+        input differs in a replay. A step or a loop may then also capture variables and take any object.
         """
         flow = copy.copy(self)
         flow._options = self._options.updated(retries, retry_delay, timeout, any_input)
@@ -87,6 +108,7 @@ class Flow:
     def step(
         self, name: str, function: Callable[P, R], /, *arguments: P.args, **named: P.kwargs
     ) -> Coroutine[Any, Any, R]: ...
+    @_checked
     def step(self, name: str, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         """Calls the function, records its result and returns that, decoded by the function's return annotation.
 
@@ -94,32 +116,38 @@ class Flow:
         message. Any other exception ends the attempt without reaching the caller, and the retry runs this step again.
         `options` gives a step its own retries and timeout.
 
-        Only the result survives a replay. A change to an argument or to a captured variable does not.
+        Pass the run's data as arguments, which a replay compares. The run diverges if they differ, if one cannot be
+        encoded, or if a local function captures a variable or has a default value. It fails if the function changes an
+        argument, because only the result survives a replay.
         """
-        return self._calls.start(name, lambda: self._steps.step(name, function, arguments, named, self._options))
+        step = partial(self._steps.step, name, function, arguments, named, self._options, _caller())
+        return self._calls.start(name, step)
 
+    @_checked
     def now(self, name: str = "now") -> Coroutine[Any, Any, datetime]:
         """A step that records the worker's current time, in UTC and to the millisecond."""
         return self._generate(name, now_ms, lambda it: moment(it * 1_000))
 
+    @_checked
     def uuid(self, name: str = "uuid") -> Coroutine[Any, Any, UUID]:
         """A step that records a random UUID."""
         return self._generate(name, random_uuid, UUID)
 
     def _generate(self, name: str, body: Callable[[], Any], read: Callable[[Any], Any]) -> Coroutine[Any, Any, Any]:
         async def work() -> Any:
-            value = await self._steps.step(name, body, (), {}, CallOptions(any_input=True))
+            value = await self._steps.step(name, body, (), {}, CallOptions(any_input=True), {})
             return value if isinstance(value, Fail) else read(value)
 
         return self._calls.start(name, work)
 
+    @_checked
     def sleep(self, name: str, duration: Duration) -> Coroutine[Any, Any, None]:
         """Waits for up to 10 years, without holding a slot."""
 
         async def work() -> None:
             await self._replay.wait(name, w.ENTRY_KIND_TIMER, duration)
 
-        return self._call(name, work)
+        return self._wait(name, work)
 
     @overload
     def event(
@@ -127,6 +155,7 @@ class Flow:
     ) -> Coroutine[Any, Any, R]: ...
     @overload
     def event(self, name: str, *, timeout: Duration | None = None, type: Any = Any) -> Coroutine[Any, Any, Any]: ...
+    @_checked
     def event(self, name: str, *, timeout: Duration | None = None, type: Any = Any) -> Any:
         """Returns the value of the oldest event with this name, and waits for one without holding a slot.
 
@@ -140,8 +169,9 @@ class Flow:
                 return TimedOut(f"timed out waiting for the event `{entry.name}`")
             return read_event(entry, guard)
 
-        return self._call(name, work)
+        return self._wait(name, work)
 
+    @_checked
     def call(self, name: str, call: Call[R]) -> Coroutine[Any, Any, R]:
         """Runs `function.call(arguments)` as a child task, and waits for its result without holding a slot.
 
@@ -152,23 +182,26 @@ class Flow:
         async def work() -> Any:
             return await self._children.join(await self._children.start(name, call, self._options.any_input))
 
-        return self._call(name, work)
+        return self._wait(name, work)
 
+    @_checked
     def start(self, name: str, call: Call[R]) -> Coroutine[Any, Any, Child[R]]:
         """Starts a child task, and returns a handle for `join`. The run does not finish before the child."""
         return self._call(name, lambda: self._children.start(name, call, self._options.any_input))
 
+    @_checked
     def join(self, child: Child[R]) -> Coroutine[Any, Any, R]:
         """Waits for a child as `call` does. A handle from inside a loop is valid only until its iteration ends."""
-        return self._call(child.name if isinstance(child, Child) else "join", lambda: self._children.join(child))
+        return self._wait(child.name if isinstance(child, Child) else "join", lambda: self._children.join(child))
 
+    @_checked
     def map(self, name: str, calls: Iterable[Call[R]]) -> Coroutine[Any, Any, list[R]]:
         """Runs up to 100,000 children in parallel, and returns their results in order.
 
         It waits for all of them, and then raises the error of the first one that did not succeed. For many calls, pass
         a generator, so that the worker's other coroutines can run while the calls are made.
         """
-        return self._call(name, lambda: self._children.map(name, calls))
+        return self._wait(name, lambda: self._children.map(name, calls))
 
     @overload
     def first(
@@ -183,6 +216,7 @@ class Flow:
         events: Iterable[str] | Mapping[str, Any] = (),
         timeout: Duration | None = None,
     ) -> Coroutine[Any, Any, tuple[str, Any]]: ...
+    @_checked
     def first(
         self,
         name: str,
@@ -202,8 +236,9 @@ class Flow:
             guards = [(it, self._values.event(events[it] if isinstance(events, Mapping) else Any)) for it in names]
             return self._children.first(name, tasks or {}, guards, timeout, self._options.any_input)
 
-        return self._call(name, work)
+        return self._wait(name, work)
 
+    @_checked
     def undo(self, name: str, call: Call[Any]) -> Coroutine[Any, Any, None]:
         """Registers a task that the cluster runs if this run fails or is cancelled. The newest one runs first.
 
@@ -211,53 +246,71 @@ class Flow:
         """
         return self._call(name, lambda: self._children.undo(name, call, self._options.any_input))
 
+    @_checked
     def release(self, name: str) -> Coroutine[Any, Any, None]:
         """Removes the newest compensation that an `undo` with this name has registered. Without one, the run fails."""
         return self._call(name, lambda: self._replay.release(name))
 
+    @_checked
     def changed(self, name: str) -> Coroutine[Any, Any, bool]:
         """Guards a change to the code. Returns False in a run that passed this point before the guard was added."""
-        return self._call(name, lambda: self._replay.changed(name))
+        return self._call(name, lambda: self._replay.changed(name), keeps_result=True)
 
-    def loop(self, name: str, initial: S, body: Callable[[S], Awaitable[S | Done[R]]]) -> Coroutine[Any, Any, R]:
-        """Awaits `body(state)`, which returns the next state or `flow.done(result)`, and returns that result.
+    @_checked
+    def loop(
+        self,
+        name: str,
+        initial: S,
+        body: Callable[Concatenate[Flow, S, P], Awaitable[S | Done[R]]],
+        *arguments: P.args,
+        **named: P.kwargs,
+    ) -> Coroutine[Any, Any, R]:
+        """Awaits `body(flow, state, *arguments)` until it returns `flow.done(result)` instead of the next state.
 
-        Only the state survives an iteration: a replay skips the earlier ones, and loses their changes to any other
-        variable. The journal keeps only the current iteration, so a loop can run for years.
+        It returns that result. Only the state survives an iteration, so the body follows the same rules as a step's
+        function. The journal keeps only the current iteration, so a loop can run for years.
         """
-        guard = partial(self._values.loop, body)
+        replay, guard, caller = self._replay, partial(self._values.loop, body), _caller()
+        input: StepInput | None = None
+        inner = copy.copy(self)
+        inner._options = CallOptions()
 
         async def enter() -> Any:
-            call = self._replay.name(name, w.ENTRY_KIND_LOOP)
-            captured = StepInput(self._steps.surroundings, body, (), {}, will_run=False)
-            fingerprint = 0 if self._options.any_input else captured.of_loop(_state_fingerprint(initial))
-            if entry := self._replay.take_matching(call, fingerprint):
+            nonlocal input
+            full, refusal, is_callable = replay.name(name), "", False
+            try:
+                check_loop_body(body, arguments, named)
+                is_callable = True
+                if not self._options.any_input:
+                    input = StepInput(self._values.outside, caller, body, arguments, named, [initial])
+            except Refused as error:
+                replay.refuse(refusal := f"the loop `{name}` {error}")
+            fingerprint, earlier = input.fingerprint if input else 0, _earlier_hash(initial)
+            if entry := replay.take_matching(full, w.ENTRY_KIND_LOOP, fingerprint, earlier):
                 return Done(decode(entry, lambda: guard(is_result=True)))
-            entry = self._replay.enter_loop(call, fingerprint)
-            return decode(entry, lambda: guard(is_result=False)) if entry else initial
+            if not is_callable:
+                raise refused(refusal)
+            if entry := replay.enter_loop(full, fingerprint, earlier):
+                return decode(entry, lambda: guard(is_result=False))
+            # The function must not see a change that the first iteration makes, because a replay skips that one.
+            return copy.deepcopy(initial) if input else initial
 
         async def advance(returned: object) -> Any:
+            check_unchanged(f"the body of the loop `{name}`", input)
             is_last = isinstance(returned, Done)
             used = guard(is_result=is_last)
             value = encode(name, used, returned.result if isinstance(returned, Done) else returned)
-            recorded = decode(await self._replay.end_iteration(value, is_last=is_last), lambda: used)
+            recorded = decode(await replay.end_iteration(value, is_last=is_last), lambda: used)
             return Done(recorded) if is_last else recorded
 
         async def iterate(entering: Awaitable[Any]) -> Any:
             state = await entering
             while not isinstance(state, Done):
-                captured = StepInput(self._steps.surroundings, body, (), {}, will_run=True)
                 try:
-                    returned = await run_iteration(body, state)
+                    returned = await body(inner, state, *arguments, **named)
                 except BaseException:
-                    self._replay.leave_loop()
+                    replay.leave_loop()
                     raise
-                if captured.has_iterator():
-                    problem = f"the body of the loop `{name}` captures an iterator, but a replay loses its position"
-                    self._replay.warn("iterator", name, f"{problem}; keep the position in the loop's state")
-                if changed := captured.find_change():
-                    problem = f"the body of the loop `{name}` has changed {changed}, but a replay loses that change"
-                    self._replay.note_lost_change(name, f"{problem}; keep the value in the loop's state")
                 state = await self._call(name, partial(advance, returned))
             return state.result
 
@@ -271,17 +324,30 @@ class Flow:
         """Return this from the body of a loop to end the loop."""
         return Done(result)
 
-    def _call(self, name: str, work: Callable[[], Awaitable[Any]]) -> Coroutine[Any, Any, Any]:
-        """Starts a call that is not a step."""
-        if self._options.is_for_steps:
-            remedy = "use function.options(...) for a child, or the timeout= of flow.event or flow.first"
-            self._calls.stop(ReplayError(f"`{name}` is not a step, so flow.options cannot limit or retry it; {remedy}"))
-        return self._calls.start(name, work)
+    def _call(
+        self, name: str, work: Callable[[], Awaitable[Any]], *, keeps_result: bool = False, waits: bool = False
+    ) -> Coroutine[Any, Any, Any]:
+        """Starts a call that is not a step. It first commits a held result, unless it `keeps_result`."""
+
+        async def checked() -> Any:
+            if self._options.is_for_steps:
+                remedy = "use function.options(...) for a child, or the timeout= of flow.event or flow.first"
+                self._replay.refuse(f"`{name}` is not a step, so flow.options cannot limit or retry it; {remedy}")
+            if waits:
+                self._replay.check_may_wait(name)
+            if self._replay.writer.has_result and not keeps_result:
+                await self._replay.writer.flush()
+            return await work()
+
+        return self._calls.start(name, checked)
+
+    def _wait(self, name: str, work: Callable[[], Awaitable[Any]]) -> Coroutine[Any, Any, Any]:
+        return self._call(name, work, waits=True)
 
 
-def _state_fingerprint(initial: object) -> int:
+def _earlier_hash(initial: object) -> int:
+    """The hash that release 0.4.0 recorded for a loop, or 0 if its initial state has no JSON form."""
     try:
         return of_input(to_json(initial))
     except Exception:
-        # An initial state is never recorded, so it need not have a JSON form.
         return 0

@@ -94,14 +94,23 @@ class Calls:
             self.stop(ReplayError("middleware called `call_next` twice, but an attempt replays a function only once"))
         else:
             self._function, result, failure = function, None, None
+            self._replay.timers.watch()
             try:
                 result = await function
             except BaseException as error:
                 failure = error
-            self._end(failure)
-            # No step may outlive its attempt.
-            if self._task is not None and self._task.cancel():
-                await asyncio.wait([self._task])
+            try:
+                self._end(failure)
+                # No step may outlive its attempt.
+                if self._task is not None and self._task.cancel():
+                    await asyncio.wait([self._task])
+                if not isinstance(failure, GeneratorExit):
+                    await self._replay.writer.flush()
+            except Exception as error:
+                # The function has acted on a result that is not recorded.
+                self.halt = error
+            finally:
+                self._replay.writer.close()
         if self.halt is not None:
             raise self.halt
         return result

@@ -9,18 +9,16 @@ import operator
 import time
 import traceback
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import Executor
-from functools import cached_property, partial
+from functools import partial
 from typing import Any, NamedTuple
 
 from dtask.durable import step_keys
-from dtask.durable.entry_identity import INPUT_MASK
 from dtask.durable.flow_calls import Calls, Halted
 from dtask.durable.flow_values import FlowValues, decode, encode
-from dtask.durable.replay import Named, Replay, ReplayError, check_full_name, pending, succeeded, wait_ms
-from dtask.durable.snapshots import is_immutable
-from dtask.durable.step_inputs import StepInput, Surroundings
+from dtask.durable.replay import Replay, ReplayError, check_full_name, pending, succeeded, wait_ms
+from dtask.durable.step_inputs import Refused, StepInput, check_keywords
 from dtask.errors import Fail, class_name
 from dtask.option_values import flag, named
 from dtask.retry_rules import Action, Decision, causes, error_text, matches
@@ -89,67 +87,57 @@ class Steps:
     def __init__(self, replay: Replay, calls: Calls, values: FlowValues, threads: Executor) -> None:
         self._replay, self._context, self._calls, self._values = replay, replay.context, calls, values
         self.in_thread: Callable[[Callable[[], Any]], Awaitable[Any]] = partial(_in_executor, threads)
-        self._replayed: dict[str, StepInput] = {}
-        """For each name, the latest replayed input of which a part was skipped."""
-
-    @cached_property
-    def surroundings(self) -> Surroundings:
-        return Surroundings(self._values.function, self._replay.site)
 
     async def step(
-        self, name: str, function: Callable[..., Any], arguments: Any, keywords: Any, options: CallOptions
+        self,
+        given: str,
+        function: Callable[..., Any],
+        arguments: Any,
+        keywords: Any,
+        options: CallOptions,
+        caller: Mapping[str, Any],
     ) -> Any:
-        replay, failures = self._replay, 0
-        call = replay.name(name, w.ENTRY_KIND_STEP)
-        name = call.full
+        replay, kind, failures = self._replay, w.ENTRY_KIND_STEP, 0
+        name = replay.name(given)
         if not callable(function):
             raise ReplayError(f"the step `{name}` needs a function; use flow.step(name, function, *arguments)")
+        input = None
+        try:
+            if options.retries is None and options.delay_ms is not None:
+                raise Refused("has a retry_delay but no retries; use flow.options(retries=3, retry_delay=...)")
+            if keywords:
+                check_keywords(function, keywords)
+            if not options.any_input:
+                input = StepInput(self._values.outside, caller, function, arguments, keywords)
+        except Refused as error:
+            replay.refuse(f"the step `{given}` {error}")
+        fingerprint = input.fingerprint if input else 0
+        replay.take_started(name, fingerprint)
         while timer := replay.take(f"{name}/retry-{failures + 1}", w.ENTRY_KIND_TIMER):
             self._pass(timer)
             failures += 1
-        started = replay.take_started(name)
-        if entry := replay.take(name, call.kind):
-            if not options.any_input:
-                self._compare(call, StepInput(self.surroundings, function, arguments, keywords, False), entry)
+        if entry := replay.take_matching(name, kind, fingerprint):
             return _failure(entry) or decode(entry, lambda: self._values.step(function))
-        input = StepInput(self.surroundings, function, arguments, keywords, True)
-        # The receiver may answer for the input that it first got with this key.
-        earlier = (
-            started.fingerprint if started and not options.any_input and self._compare(call, input, started) else 0
-        )
-        replay.check_may_start(name, call.kind)
-        replay.abandon_started(name)
+        replay.check_may_start(name, kind)
         try:
             guard = self._values.step(function)
         except TypeError as error:
             raise ReplayError(f"cannot record `{name}`: {error}") from None
-        if options.retries is None and options.delay_ms is not None:
-            replay.warn("delay", name, f"the retry_delay of the step `{call.given}` has no effect without retries=")
-        # The fingerprint of the step's first start decides whether it has a kept key, so later ones must repeat it.
-        has_kept_key, fingerprint = replay.has_kept_key(name), started.fingerprint if started else None
         # The package `dtask.worker` imports this module.
         from dtask.worker import spawned
 
         while True:
-            if fingerprint is None or not has_kept_key:
-                fingerprint = 0 if options.any_input else earlier or replay.recordable_body(input.of_step)
-            key = step_keys.StepKey(replay, name, fingerprint)
-            # A coroutine could have its effect before the event loop sends the write.
-            if "idempotency_key" in getattr(getattr(function, "__code__", None), "co_names", ()) and (
-                write := key.record()
-            ):
-                await write
+            key = await self._begin(name, function, fingerprint)
             outer, work = step_keys.current.get(), spawned.Spawned(spawned.current.get())
             step_keys.current.set(key)
             spawned.current.set(work)
             try:
                 result = await self._try(name, function, arguments, keywords, options.timeout_ms)
             except BaseException as error:
-                if isinstance(error, Exception) and (write := key.close()) and not self._context.cancelled:
-                    await write
-                    # A replay must not compare an accumulator.
-                    if input.find_change() and not (options.any_input or has_kept_key):
-                        await replay.record_start(name, earlier or replay.recordable_body(input.of_step))
+                if isinstance(error, Exception) and not self._context.cancelled:
+                    if write := key.close():
+                        await write
+                    check_unchanged(f"the step `{name}`", input)
                 failures += 1
                 if (entry := self._after_error(name, error, failures, options)) is None:
                     raise
@@ -159,7 +147,8 @@ class Steps:
                     raise asyncio.CancelledError
                 if write := key.close():
                     await write
-                entry = succeeded(name, call.kind, encode(name, guard, result))
+                check_unchanged(f"the step `{name}`", input)
+                entry, key.is_recorded = succeeded(name, kind, encode(name, guard, result)), True
             finally:
                 # `reset` would raise if the garbage collector closes this coroutine in another context.
                 step_keys.current.set(outer)
@@ -168,60 +157,38 @@ class Steps:
                     write.cancel()
             if self._calls.halt is not None:
                 raise Halted
-            if entry.kind == call.kind:
+            if entry.kind == kind:
                 break
             timer = await replay.write(entry)
             await work.end_step(f"the step `{name}` of task {self._context.task_id}")
             self._pass(timer)
-            replay.check_may_start(name, call.kind)
-        changed = input.find_change()
-        entry.fingerprint = 0 if options.any_input else earlier or replay.recordable_body(input.of_step)
-        if changed:
-            problem = f"the step `{call.given}` has changed {changed}, but a replay loses that change"
-            replay.note_lost_change(name, f"{problem}; return the new value, because only a step's result is recorded")
+            replay.check_may_start(name, kind)
+        entry.fingerprint = fingerprint
+        if entry.state == w.ENTRY_STATE_SUCCEEDED:
+            await replay.writer.add_result(entry)
+            return decode(entry, lambda: guard)
+        # The failure is recorded first, so that it counts even if only the end of the process ends the work.
         await replay.write(entry)
-        if entry.state == w.ENTRY_STATE_FAILED:
-            # The failure is recorded first, so that it counts even if only the end of the process ends the work.
-            await work.end_step(f"the step `{name}` of task {self._context.task_id}")
-        return _failure(entry) or decode(entry, lambda: guard)
+        await work.end_step(f"the step `{name}` of task {self._context.task_id}")
+        return _failure(entry)
+
+    async def _begin(self, name: str, function: Callable[..., Any], fingerprint: int) -> step_keys.StepKey:
+        """Commits the entries that must precede a try. A coroutine cannot wait for a write when it reads its key."""
+        replay, had_result = self._replay, self._replay.writer.has_result
+        may_read_key = inspect.iscoroutinefunction(function) and function not in (now_ms, random_uuid)
+        if is_recorded := may_read_key or bool(replay.writer.guards):
+            await replay.record_start(name, fingerprint)
+        elif had_result:
+            await replay.writer.flush()
+        # Without a result, an attempt that yielded here might never make progress.
+        if had_result:
+            replay.check_may_start(name, w.ENTRY_KIND_STEP)
+        return step_keys.StepKey(replay, name, fingerprint, is_recorded)
 
     def _pass(self, timer: w.JournalEntry) -> None:
         if timer.state == w.ENTRY_STATE_PENDING:
+            self._replay.check_may_wait(timer.name)
             self._replay.suspend(timer.name)
-
-    def _compare(self, call: Named, input: StepInput, entry: w.JournalEntry) -> bool:
-        """Returns whether the input differs, unless that makes the run diverge."""
-        recorded = entry.fingerprint & INPUT_MASK
-        differs = bool(recorded) and not input.matches(recorded)
-        if differs:
-            self._replay.compare(call, input.fingerprint, entry)
-        elif recorded != entry.fingerprint:
-            self._replay.compare_surroundings(call, input.of_step, entry)
-        if input.skipped:
-            self._warn_if_matched_by_order(call, input)
-        # The calls with one name mostly have one site, so only the first one pays for this.
-        if not call.is_repeated and self._replay.site.hides_item():
-            problem = f"the step `{call.given}` may get another call's result, because it does not take its loop's item"
-            remedy = "pass the item as an argument, or use flow.options(any_input=True) if the order is fixed"
-            self._replay.warn("item", call.full, f"{problem}; {remedy}")
-        return differs
-
-    def _warn_if_matched_by_order(self, call: Named, input: StepInput) -> None:
-        previous, self._replayed[call.given] = self._replayed.get(call.given), input
-        if previous is None:
-            objects = (it for it in input.skipped if not (is_immutable(it) or self.surroundings.is_shared(it)))
-            # Only a second call can show that the compared part of the input tells the calls apart.
-            lacks_input = not input.telling or (input.has_closed_object and not self._replay.has_second(call))
-            is_unclear = lacks_input and any(True for _ in objects) and self._replay.is_repeated(call)
-        else:
-            is_alike = call.is_repeated and previous.telling == input.telling
-            is_unclear = is_alike and any(map(operator.is_not, previous.skipped, input.skipped))
-        if is_unclear:
-            problem = f"the step `{call.given}` is repeated, but has no comparable input, so only their order tells"
-            remedy = (
-                "pass an id as an argument or in the name, or use flow.options(any_input=True) if the order is fixed"
-            )
-            self._replay.warn("order", call.full, f"{problem} its calls apart; {remedy}")
 
     def _try(
         self, name: str, function: Callable[..., Any], arguments: Any, keywords: Any, timeout_ms: int | None
@@ -236,9 +203,15 @@ class Steps:
 
     async def _run_body(self, function: Callable[..., Any], arguments: Any, keywords: Any) -> Any:
         body = partial(function, *arguments, **keywords)
-        is_async = inspect.iscoroutinefunction(function)
-        result = body() if is_async else await self.in_thread(partial(_regular, body))
-        return await result if inspect.isawaitable(result) else result
+        if inspect.iscoroutinefunction(function):
+            return await body()
+        result = await self.in_thread(partial(_regular, body))
+        if not inspect.isawaitable(result):
+            return result
+        # A lambda or a decorator has returned a coroutine.
+        if (key := step_keys.current.get()) and (write := key.record()):
+            await asyncio.shield(write)
+        return await result
 
     def _after_error(
         self, name: str, error: BaseException, failures: int, options: CallOptions
@@ -253,7 +226,6 @@ class Steps:
             return None
         if action is not Action.FAIL and options.retries is None:
             return None
-        context._rules.warn_about_causes(decision, context.type)
         if action is Action.RETRY:
             deciding = context._rules.decide(next(causes(deciding), deciding)).error
         if not matches(error, Fail):
@@ -268,6 +240,15 @@ class Steps:
         entry = w.JournalEntry(name=name, kind=w.ENTRY_KIND_STEP, state=w.ENTRY_STATE_FAILED, value=text.encode())
         entry.error_class = class_name(deciding)
         return entry
+
+
+def check_unchanged(call: str, input: StepInput | None) -> None:
+    """This fails the run, because a divergence would repeat the effects of the body every minute."""
+    if input is not None and input.has_changed():
+        raise ReplayError(
+            f"{call} has changed its input, and a replay would lose that change; change a copy and return it, or use a "
+            "shared object in the body instead of passing it"
+        )
 
 
 def _failure(entry: w.JournalEntry) -> Fail | None:

@@ -14,6 +14,7 @@ from functools import partial, reduce
 from types import BuiltinMethodType, FunctionType, MethodType, UnionType
 from typing import Any, Generic, TypeVar
 
+from dtask.durable.outside import Outside
 from dtask.durable.replay import ReplayError, diverged
 from dtask.errors import Fail
 from dtask.middleware import signature_of
@@ -56,10 +57,11 @@ class _BuiltInResult(Guard):
 
 
 class FlowValues:
-    """The guards of one durable function. Its steps are often closures, so guards are kept by their code."""
+    """The guards of one durable function. Its steps can be local functions, so guards are kept by their code."""
 
     def __init__(self, function: Callable[..., Any], exact: bool | None) -> None:
         self.function, self._exact = function, exact
+        self.outside = Outside(function)
         self._guards: dict[tuple[Any, ...], tuple[Any, Guard]] = {}
         kind, types = Guard if exact else _BuiltInResult, () if exact is False else _RESULT_TYPES.items()
         self._built_in: dict[object, Guard] = {it: kind(function, "result", result, exact) for it, result in types}
@@ -167,15 +169,15 @@ def read_event(entry: w.JournalEntry, guard: Guard) -> Any:
 
 
 def _annotations(function: Callable[..., Any]) -> tuple[Any, Any]:
-    """The annotations of the first parameter and of the result."""
+    """The annotations of the second parameter, which is the state of a loop's body, and of the result."""
     try:
         signature = signature_of(function)
     except (TypeError, ValueError):
         # Some built-in functions have no signature.
         return Any, Any
-    first = next((it.annotation for it in signature.parameters.values()), Any)
+    state = [*(it.annotation for it in signature.parameters.values()), Any, Any][1]
     returned = signature.return_annotation
-    return Any if first is signature.empty else first, Any if returned is signature.empty else returned
+    return Any if state is signature.empty else state, Any if returned is signature.empty else returned
 
 
 def _union(members: list[Any], default: Any) -> Any:

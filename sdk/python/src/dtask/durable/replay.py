@@ -5,33 +5,28 @@ docs/internals/durable-functions.md states the rules. Each error that is raised 
 
 from __future__ import annotations
 
-import contextvars
-import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NoReturn
 
 from dtask.blobs.references import is_reference, needs_store
 from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import Context
-from dtask.durable.call_site import CallSite
-from dtask.durable.entry_identity import INPUT_BITS, INPUT_MASK, escape_name
+from dtask.durable.entry_identity import body_matches, escape_name, task_matches
+from dtask.durable.timers import Timers
+from dtask.durable.writer import Writer
 from dtask.errors import STORE_ADVICE, Suspended
 from dtask.times import Duration, milliseconds
 from dtask.v1 import types_pb2 as t
 from dtask.v1 import worker_pb2 as w
 
-log = logging.getLogger("dtask.worker")
-
 FULL_NAME_BYTES_MAX = 512
 VALUE_BYTES_MAX = 4 << 20
-# The entry that names the step which has read its idempotency key, but has not succeeded.
+# The entry that names the step which may have used its idempotency key, but has not succeeded.
 STARTED = "#started"
 WAIT_MS_MAX = 10 * 365 * 86_400_000
-_INPUT_ADVICE = "take the input from a step, or use flow.options(any_input=True) if the difference does not matter"
-# A name can contain an item, so there is no other limit to the number of distinct warnings.
-_ATTEMPT_WARNINGS_MAX, _WORKER_WARNINGS_MAX = 100, 1_000
-_logged: set[tuple[str, str, str]] = set()
+# The number of unread entries that a divergence names.
+_NAMED_ENTRIES_MAX = 3
 _WITH_BODY = (w.ENTRY_KIND_STEP, w.ENTRY_KIND_LOOP)
 # Unless such an entry has failed, its value is a result or a payload, and so may be in the store.
 _WITH_VALUE = (*_WITH_BODY, w.ENTRY_KIND_CHILD, w.ENTRY_KIND_EVENT, w.ENTRY_KIND_UNDO)
@@ -55,19 +50,15 @@ class Yielded(Suspended):
     """The leader wants the attempt to end before the call `name`, which the next attempt makes."""
 
 
-class Named(NamedTuple):
-    """A call that has been given its full name."""
-
-    given: str
-    full: str
-    kind: w.EntryKind
-    is_repeated: bool
+def refused(reason: str) -> ReplayError:
+    """Ends the attempt without failing the run, so that a deploy can repair it."""
+    return ReplayError(f"DIVERGED: {reason}", diverged=True)
 
 
 def diverged(how: str) -> ReplayError:
     remedy = "deploy the earlier code again, or guard the change with `changed`"
     otherwise = "if the code is unchanged, move whatever varies between attempts into a step"
-    return ReplayError(f"DIVERGED: the code {how}; {remedy}; {otherwise}", diverged=True)
+    return refused(f"the code {how}; {remedy}; {otherwise}")
 
 
 @dataclass
@@ -77,26 +68,22 @@ class Scope:
     loop: str = ""
     number: int = 0
     uses: dict[str, int] = field(default_factory=dict)
-    mismatched: dict[tuple[str, int], bool] = field(default_factory=dict)
-    """For each name and kind that has been called, whether a call took an entry with another input."""
     guards: dict[str, bool] = field(default_factory=dict)
     """The latest answer of each guard."""
     fingerprint: int = 0
-    """Identifies the loop's initial state."""
+    """Identifies the loop's initial state and arguments."""
     has_pending_child: bool = False
     has_ended: bool = False
     """Its entries have been forgotten."""
 
 
 class Replay:
-    def __init__(self, context: Context, entries: Iterable[w.JournalEntry], commit: Commit, key_run: int = 0) -> None:
+    def __init__(self, context: Context, journal: w.RunJournal, commit: Commit) -> None:
         self.context, self._commit = context, commit
-        self._key_run = key_run or context.run
-        self.site = CallSite()
-        self.warnings: list[str] = []
+        self._key_run = journal.key_run or context.run
+        self.writer, self.timers = Writer(self._send, journal.accepts_held_entries), Timers()
         self.mismatched_input = 0
         """The fingerprint of the latest call that did not match its entry."""
-        self._has_lost_change = self._should_yield = False
         self._sequence = 0
         self.scopes = [Scope()]
         self._unread: dict[str, w.JournalEntry] = {}
@@ -106,7 +93,7 @@ class Replay:
         """The recorded iteration of each unfinished loop."""
         self._candidates: dict[str, list[str]] = {}
         """The full names of each race's candidates."""
-        for entry in entries:
+        for entry in journal.entries:
             name, kind = entry.name, entry.kind
             is_guard = kind == w.ENTRY_KIND_CHANGE and "#released" not in name
             (self._changes if is_guard else self._unread)[name] = entry
@@ -118,7 +105,8 @@ class Replay:
                 self._iterations[loop] = int(number)
         for name in self._unread if self._candidates else ():
             self._candidates.get(name.rpartition("/")[0], []).append(name)
-        self._started = self._changes.get(STARTED)
+        self._started = self._changes.get(STARTED) or self._changes.get(f"{STARTED}#maybe")
+        """The started step, until the replay reaches it."""
 
     async def load(self, entries: Iterable[w.JournalEntry] | None = None) -> None:
         """Replaces references by their values, by default in the whole journal. No call reads a compensation's."""
@@ -131,17 +119,14 @@ class Replay:
     def is_replaying(self) -> bool:
         return bool(self._unread)
 
-    def name(self, given: str, kind: w.EntryKind, suffix: str = "") -> Named:
+    def name(self, given: str, suffix: str = "") -> str:
         """Names the entry of the next call with this name."""
         name, scope = check_name(given) + suffix, self.scopes[-1]
         full = f"{scope.loop}/{scope.number}/{name}" if scope.loop else name
-        if mismatched := scope.mismatched.get((name, kind)):
-            raise _other_input(kind, full)
-        scope.mismatched[name, kind] = False
         count = scope.uses[name] = scope.uses.get(name, 0) + 1
         full += f"#{count}" if count > 1 else ""
         check_full_name(full)
-        return Named(given, full, kind, mismatched is not None)
+        return full
 
     def take(self, name: str, kind: w.EntryKind) -> w.JournalEntry | None:
         """Reads the recorded entry with this full name, which must be of this kind."""
@@ -150,120 +135,75 @@ class Replay:
             raise diverged(f"reached the {_word(kind)} `{name}`, which is recorded with the kind {_word(entry.kind)}")
         return entry
 
-    def take_started(self, name: str) -> w.JournalEntry | None:
-        """If an earlier attempt has started this step, returns a pending entry with the input that it had."""
+    def take_started(self, name: str, fingerprint: int) -> None:
+        """Reads the start of this step, if there is one. The receiver of its key may answer for that input."""
         if (started := self._started) is not None and started.value == name.encode():
             self._started = None
-        elif not self._changes or (started := self._changes.get(f"{name}#tried")) is None:
-            return None
-        return pending(name, w.ENTRY_KIND_STEP, fingerprint=started.fingerprint)
-
-    def has_kept_key(self, name: str) -> bool:
-        return bool(self._changes) and f"{name}#key" in self._changes
+        else:
+            started = self._changes.get(f"{name}#tried") if self._changes else None
+        if started is not None and not body_matches(fingerprint, started.fingerprint):
+            raise self._other_input(w.ENTRY_KIND_STEP, name, fingerprint)
 
     def key_run_of(self, name: str, fingerprint: int) -> int:
         """The run number in a step's idempotency key. After a compensation, single steps keep an earlier one."""
         kept = self._changes.get(f"{name}#key")
-        if kept is not None and kept.fingerprint in (fingerprint, fingerprint & INPUT_MASK):
-            return int(kept.value)
-        return self._key_run
-
-    def abandon_started(self, name: str) -> None:
-        """Call this before a step runs."""
-        if (started := self._started) is not None:
-            self._started = None
-            self._changes.setdefault(f"{started.value.decode()}#tried", started)
-            problem = f"the step `{started.value.decode()}` has started and may have had its effect"
-            change = f"the code now runs `{name}`, with another idempotency key; guard such a change with `changed`"
-            self.warn("started", name, f"{problem}, but {change}")
+        return int(kept.value) if kept is not None and body_matches(fingerprint, kept.fingerprint) else self._key_run
 
     async def record_start(self, name: str, fingerprint: int) -> None:
-        await self.write_all([succeeded(STARTED, w.ENTRY_KIND_CHANGE, name.encode(), fingerprint)])
+        await self.writer.write([succeeded(STARTED, w.ENTRY_KIND_CHANGE, name.encode(), fingerprint)])
 
-    def take_matching(self, call: Named, fingerprint: int) -> w.JournalEntry | None:
-        """Reads the entry of a call that has an input."""
-        if entry := self.take(call.full, call.kind):
-            self.compare(call, fingerprint, entry)
-        return entry
-
-    def compare(self, call: Named, fingerprint: int, entry: w.JournalEntry) -> None:
-        """Checks that `call` has recorded `entry`. The input of a single call may just contain a timestamp."""
+    def take_matching(self, name: str, kind: w.EntryKind, fingerprint: int, earlier: int = 0) -> w.JournalEntry | None:
+        """Reads the entry of a call that has an input. `earlier` is the hash that 0.4.0 recorded for a loop."""
+        if (entry := self.take(name, kind)) is None or entry.state == w.ENTRY_STATE_RESET:
+            return entry
         recorded = entry.fingerprint
-        if entry.kind in _WITH_BODY:
-            if recorded & INPUT_MASK in (0, fingerprint & INPUT_MASK):
-                self.compare_surroundings(call, fingerprint, entry)
-            recorded, fingerprint = recorded & INPUT_MASK, fingerprint & INPUT_MASK
-        if recorded == fingerprint or not fingerprint & INPUT_MASK or entry.state == w.ENTRY_STATE_RESET:
-            return
-        has_other_type = recorded >> INPUT_BITS not in (0, fingerprint >> INPUT_BITS)
-        if not has_other_type and recorded & INPUT_MASK in (0, fingerprint & INPUT_MASK):
-            return
+        if body_matches(fingerprint, recorded, earlier) if kind in _WITH_BODY else task_matches(fingerprint, recorded):
+            return entry
+        raise self._other_input(kind, name, fingerprint)
+
+    def _other_input(self, kind: w.EntryKind, name: str, fingerprint: int) -> ReplayError:
         self.mismatched_input = fingerprint
-        if has_other_type and entry.kind == w.ENTRY_KIND_CHILD:
-            raise diverged(f"gave the child `{entry.name}` another type than before")
-        if self.is_repeated(call):
-            raise _other_input(call.kind, call.full)
-        self.scopes[-1].mismatched[check_name(call.given), call.kind] = True
-        is_started = (entry.kind, entry.state) == (w.ENTRY_KIND_STEP, w.ENTRY_STATE_PENDING)
-        outcome = (
-            "first started, but keeps its idempotency key" if is_started else "was recorded, but does not run again"
+        return refused(
+            f"the code gave the {_word(kind)} `{name}` another input{'' if kind in _WITH_BODY else ' or type'} than "
+            "before, so it could get another call's result; take whatever varies between attempts from a step or "
+            "flow.now(), or use flow.options(any_input=True) if the difference does not matter"
         )
-        problem = f"the {_word(entry.kind)} `{entry.name}` has another input than when it {outcome}"
-        self.warn("input", call.full, f"{problem}; {_INPUT_ADVICE}")
 
-    def compare_surroundings(self, call: Named, fingerprint: int, entry: w.JournalEntry) -> None:
-        """They may hold a timestamp instead of the call's item, so a difference never diverges."""
-        if fingerprint >> INPUT_BITS and entry.fingerprint >> INPUT_BITS not in (0, fingerprint >> INPUT_BITS):
-            problem = f"the {_word(call.kind)} `{call.given}` may get another call's result"
-            cause = "the objects that its body takes or captures differ from an earlier attempt"
-            self.warn("surroundings", call.full, f"{problem}, because {cause}; {_INPUT_ADVICE}")
+    def refuse(self, reason: str) -> None:
+        """Stops the run at a call that breaks a rule. `python -m dtask check` notes the reason instead, and continues."""
+        raise refused(reason)
 
-    def is_repeated(self, call: Named) -> bool:
-        """A `for` loop counts too, because a list that has shrunk from 2 items to 1 leaves no second call."""
-        return call.is_repeated or self.has_second(call) or self.site.repeats(call.given)
-
-    def has_second(self, call: Named) -> bool:
-        second = self._unread.get(f"{call.full}#2")
-        return second is not None and second.kind == call.kind
-
-    def recordable(self, fingerprint: int) -> int:
-        """The fingerprint for a new entry. After a lost change, a replay may rightly compute another input."""
-        return fingerprint & ~INPUT_MASK if self._has_lost_change else fingerprint
-
-    def recordable_body(self, fingerprint: int) -> int:
-        """Like `recordable`, for a step or a loop, which has no type."""
-        return 0 if self._has_lost_change else fingerprint
-
-    def note_lost_change(self, name: str, problem: str) -> None:
-        """Code that a replay skips has changed a value that the function can see."""
-        self._has_lost_change = True
-        self.warn("change", name, f"{problem}. The inputs of this attempt's later calls will not be compared")
-
-    def warn(self, topic: str, name: str, message: str) -> None:
-        """Writes to the attempt's log, and once for each task type and call name to the worker's."""
-        if len(self.warnings) >= _ATTEMPT_WARNINGS_MAX or message in self.warnings:
-            return
-        self.warnings.append(message)
-        self.context.log("warning:", message)
-        key = topic, self.context.type, name.rpartition("/")[2].partition("#")[0]
-        # A replay outside a worker has no fencing token, and reports its warnings itself.
-        if self.context.token and key not in _logged and len(_logged) < _WORKER_WARNINGS_MAX:
-            _logged.add(key)
-            # In the attempt's own context, the record would be copied to its log.
-            contextvars.Context().run(log.warning, "task %s (type %s): %s", self.context.task_id, key[1], message)
+    def check_may_wait(self, name: str) -> None:
+        if self.timers.surround_call():
+            self.refuse(
+                f"the wait `{name}` is inside an asyncio timeout or task, which has no effect, because the function "
+                "does not run while it waits; await it directly, limit it as in flow.event(name, timeout=60) or "
+                "flow.first(name, tasks=..., timeout=60), and use flow.map for parallel work"
+            )
 
     def check_may_start(self, name: str, kind: w.EntryKind, *, is_new: bool = True) -> None:
         """Call this before a step runs or children are written. A child that was reset is not new."""
-        if is_new and self._unread:
-            self.check_all_read(f"reached the new {_word(kind)} `{name}`")
-        if self._should_yield:
+        if is_new:
+            self._check_is_next(name, kind)
+        if self.writer.should_yield:
             raise Yielded(name)
 
-    def check_all_read(self, action: str) -> None:
-        """A function may do something new only after it has read its whole journal."""
-        if self._unread:
-            name = min(self._unread)
-            raise diverged(f"{action} without reaching the recorded {_word(self._unread[name].kind)} `{name}`")
+    def _check_is_next(self, name: str, kind: w.EntryKind) -> None:
+        if self._unread or self._started:
+            self.check_all_read(f"reached the new {_word(kind)} `{name}`", kind)
+
+    def check_all_read(self, action: str, kind: w.EntryKind | None = None) -> None:
+        """A function may do something new only after it has read its whole journal.
+
+        A journal has no order, so the error first names the entries that a call of this kind has most likely replaced.
+        """
+        if self._unread or self._started:
+            recorded = sorted(self._unread.values(), key=lambda it: (it.kind != kind, it.name))
+            unread = [f"the recorded {_word(it.kind)} `{it.name}`" for it in recorded]
+            if self._started and (started := self._started.value.decode()) not in self._unread:
+                unread.insert(0, f"the started step `{started}`")
+            more = f" and {count} more" if (count := len(unread) - _NAMED_ENTRIES_MAX) > 0 else ""
+            raise diverged(f"{action} without reaching {', '.join(unread[:_NAMED_ENTRIES_MAX])}{more}")
 
     def unread_candidate(self, race: str) -> str | None:
         return next((it for it in self._candidates.get(race, ()) if it in self._unread), None)
@@ -276,9 +216,6 @@ class Replay:
 
     def suspend(self, name: str) -> NoReturn:
         self.check_all_read(f"reached the wait `{name}`")
-        if self.site.has_timeout():
-            problem = f"the timeout around `{name}` has no effect, because the function does not run while it waits"
-            self.warn("timeout", name, f"{problem}; pass timeout= to flow.event or flow.first")
         raise Suspended(name)
 
     async def write(self, entry: w.JournalEntry, forget: str = "") -> w.JournalEntry:
@@ -290,32 +227,35 @@ class Replay:
         self, entries: Sequence[w.JournalEntry], tasks: Iterable[bytes] = (), *, forget: str = "", is_new: bool = True
     ) -> w.JournalWritten:
         """Commits entries, and returns the leader's answer. A child that was reset is not new."""
-        first = entries[0]
-        if is_new and self._unread:
-            self.check_all_read(f"reached the new {_word(first.kind)} `{first.name}`")
-        write = w.JournalWrite(token=self.context.token, forget=forget, entries=entries, tasks=tasks)
+        if is_new:
+            self._check_is_next(entries[0].name, entries[0].kind)
+        return await self.writer.write(entries, tasks, forget)
+
+    async def _send(self, write: w.JournalWrite) -> w.JournalWritten:
         # The write has copies, so the caller keeps the values. Fingerprints are of the values too, not of references.
         for it in write.entries if self.context._store is not None else ():
             if it.kind in _WITH_VALUE and it.state != w.ENTRY_STATE_FAILED and needs_store(it.value):
                 if it.kind in _WITH_BODY or t.TaskSpec.FromString(write.tasks[it.task]).type not in BUILT_IN_TYPES:
                     it.value = await self.context._blobs(blocking=False).save(it.value)
         if (size := sum(len(it.value) for it in write.entries)) > VALUE_BYTES_MAX:
+            first = next(it for it in write.entries if it.kind != w.ENTRY_KIND_CHANGE)
             code, value = ("PAYLOAD", "input") if first.kind == w.ENTRY_KIND_FIRST else ("RESULT", "result")
             raise ReplayError(
                 f"{code}_TOO_LARGE: the {value} of `{first.name}` has {size} bytes, but the limit is "
                 f"{VALUE_BYTES_MAX}; {STORE_ADVICE}"
             )
-        write.sequence = self._sequence = self._sequence + 1
+        self._sequence += 1
+        write.token, write.sequence = self.context.token, self._sequence
         answer = await self._commit(write)
         if answer.error:
             raise ReplayError(answer.error, retryable=not answer.not_retryable)
-        self._should_yield = answer.should_yield
-        await self.load(answer.waits)
+        if answer.waits:
+            await self.load(answer.waits)
         return answer
 
     async def wait(self, name: str, kind: w.EntryKind, duration: Duration | None) -> w.JournalEntry:
         """Returns the settled entry of a sleep or of a wait for an event, or raises Suspended."""
-        name = self.name(name, kind).full
+        name = self.name(name)
         if (entry := self.take(name, kind)) is None:
             after_ms = None if duration is None and kind == w.ENTRY_KIND_EVENT else wait_ms(name, duration)
             entry = await self.write(pending(name, kind, after_ms=after_ms))
@@ -325,29 +265,27 @@ class Replay:
 
     async def changed(self, name: str) -> bool:
         # No other call can have this name, so adding or removing a guard renumbers none.
-        guard, full = check_name(name), self.name(name, w.ENTRY_KIND_CHANGE, "#changed").full
+        guard, full = check_name(name), self.name(name, "#changed")
         is_recorded = self.take(full, w.ENTRY_KIND_CHANGE) is not None
         was_new = next((it.guards[guard] for it in reversed(self.scopes) if guard in it.guards), True)
         # With unread entries or a started step, the run has passed this point with the old code.
         is_new = self.scopes[-1].guards[guard] = is_recorded or (was_new and not (self._unread or self._started))
         if is_new and not is_recorded:
-            await self.write(succeeded(full, w.ENTRY_KIND_CHANGE, b""))
+            await self.writer.add_guard(succeeded(full, w.ENTRY_KIND_CHANGE, b""))
         return is_new
 
     async def release(self, name: str) -> None:
-        full = self.name(name, w.ENTRY_KIND_CHANGE, "#released").full
+        full = self.name(name, "#released")
         if self.take(full, w.ENTRY_KIND_CHANGE) is None:
             self.check_all_read(f"reached the new release `{full}`")
             await self.write(succeeded(full, w.ENTRY_KIND_CHANGE, b""))
 
-    def enter_loop(self, call: Named, fingerprint: int) -> w.JournalEntry | None:
+    def enter_loop(self, name: str, fingerprint: int, earlier: int) -> w.JournalEntry | None:
         """Starts the recorded iteration of a loop. Returns its state, unless it is the first."""
-        number = self._iterations.pop(call.full, 1)
-        if state := self.take(f"{call.full}/{number}", w.ENTRY_KIND_LOOP):
-            self.compare(call, fingerprint, state)
+        number = self._iterations.pop(name, 1)
+        state = self.take_matching(f"{name}/{number}", w.ENTRY_KIND_LOOP, fingerprint, earlier)
         # The later entries still descend from the recorded initial state.
-        fingerprint = state.fingerprint if state else self.recordable_body(fingerprint)
-        self.scopes.append(Scope(call.full, number, fingerprint=fingerprint))
+        self.scopes.append(Scope(name, number, fingerprint=state.fingerprint if state else fingerprint))
         return state
 
     def leave_loop(self) -> None:
@@ -360,20 +298,13 @@ class Replay:
         """Replaces the entries of the current iteration with the next state, or with the loop's result."""
         scope = self.scopes.pop()
         if scope.has_pending_child:
+            self.check_may_wait(scope.loop)
             self.suspend(scope.loop)
         scope.has_ended = True
         if not is_last:
             self.scopes.append(Scope(scope.loop, scope.number + 1, fingerprint=scope.fingerprint))
         name = scope.loop if is_last else f"{scope.loop}/{scope.number + 1}"
         return await self.write(succeeded(name, w.ENTRY_KIND_LOOP, value, scope.fingerprint), forget=scope.loop)
-
-
-def _other_input(kind: w.EntryKind, name: str) -> ReplayError:
-    return ReplayError(
-        f"DIVERGED: the code gave the {_word(kind)} `{name}` another input than before, and uses that name more than "
-        f"once, so it could get another call's result; {_INPUT_ADVICE}",
-        diverged=True,
-    )
 
 
 def check_name(name: str) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from concurrent.futures import Executor
 from functools import cached_property
 from typing import Any
@@ -40,11 +39,9 @@ class DurableSignature(Signature):
                 raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: {name}: {SET_REFUSED}")
         return arguments
 
-    def attach(
-        self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor, key_run: int = 0
-    ) -> None:
+    def attach(self, context: Context, journal: w.RunJournal, commit: Commit, threads: Executor) -> None:
         """Gives the context of an attempt its Flow."""
-        context._flow = Flow(context, Replay(context, journal, commit, key_run), self._values, threads, self._app)
+        context._flow = Flow(context, Replay(context, journal, commit), self._values, threads, self._app)
 
     def _invoke(self, context: Context) -> Any:
         # The package `dtask.worker` imports this module.
@@ -52,12 +49,7 @@ class DurableSignature(Signature):
 
         flow, invoke = context._flow, super()._invoke
         assert flow is not None
-
-        def begin() -> Any:
-            flow._replay.site.coroutine = invoke(context)
-            return flow._replay.site.coroutine
-
-        return flow._calls.run(Killable(begin))
+        return flow._calls.run(Killable(lambda: invoke(context)))
 
     async def await_(self, context: Context) -> Ending:
         flow = context._flow

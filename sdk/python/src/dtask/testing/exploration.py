@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone
@@ -14,7 +15,6 @@ from dtask.client import Client
 from dtask.clock import monotonic
 from dtask.errors import TaskFailed
 from dtask.model import ENDED, Status, Task
-from dtask.notices import log
 from dtask.spec import Call
 from dtask.testing import hash_seeds as seeds
 from dtask.testing.faults import ExploreError, Fault, Kind, Probe, Trial, too_many
@@ -67,7 +67,7 @@ class Exploration(Generic[R]):
 
     scenarios: tuple[Scenario[R], ...]
     warnings: tuple[str, ...] = ()
-    """The warnings of all attempts, and the reason if the hash seed could not be varied. `check` ignores them."""
+    """The reason if the hash seed could not be varied. `check` ignores it."""
 
     @property
     def baseline(self) -> Scenario[R]:
@@ -149,7 +149,6 @@ def explore(
             scenario = replace(scenario, problems=(*scenario.problems, *_problems(scenario, scenarios, after)))
             scenarios.append(scenario)
             attempts += trial.attempts
-            warnings += trial.warnings
             unused -= trial.sent
             if number == 1 and not scenario.divergence:
                 if scenario.status not in ENDED:
@@ -165,8 +164,8 @@ def explore(
                 scenarios[0] = replace(scenarios[0], problems=(*scenarios[0].problems, problem))
         except seeds.NotVaried as reason:
             warnings.append(f"cannot compare {function.type} under other hash seeds, because {reason}")
-            log.warning(warnings[-1])
-    return Exploration(tuple(scenarios), tuple(dict.fromkeys(warnings)))
+            logging.getLogger("dtask").warning(warnings[-1])
+    return Exploration(tuple(scenarios), tuple(warnings))
 
 
 def _probed(function: TaskFunction[..., Any, Any], others: Iterable[App]) -> App:

@@ -32,7 +32,7 @@ class ExploreError(RuntimeError):
 class Fault(NamedTuple):
     kind: Kind
     at: str = ""
-    """The full name of a wait, or of the first entry of a write."""
+    """The full name of a wait, or of the first entry of a write that is not a guard."""
 
     def __str__(self) -> str:
         words = {"cancel": "cancel at", "timeout": "timeout of"}.get(self.kind, self.kind)
@@ -59,7 +59,6 @@ class Trial:
         self.sent: set[str] = set()
         self.attempts: list[w.AttemptAssignment] = []
         """The attempts of the run itself, with their journals."""
-        self.warnings: list[str] = []
         self.divergence = ""
         self.error: Exception | None = None
         self._client, self._types, self._limit = client, types, limit
@@ -74,7 +73,8 @@ class Trial:
         return fault == self.fault
 
     async def commit(self, id: str, commit: Commit, write: w.JournalWrite) -> w.JournalWritten:
-        first, tasks = write.entries[0], [t.TaskSpec.FromString(it) for it in write.tasks]
+        first = next((it for it in write.entries if it.kind != w.ENTRY_KIND_CHANGE), write.entries[0])
+        tasks = [t.TaskSpec.FromString(it) for it in write.tasks]
         if first.name == STARTED:
             return await commit(write)
         if unknown := {it.type for it in tasks if it.type not in self._types}:
@@ -85,7 +85,7 @@ class Trial:
             raise ReplayError("dtask.testing.explore simulated a crash", retryable=True)
         if first.kind in (w.ENTRY_KIND_EVENT, w.ENTRY_KIND_FIRST):
             times_out = first.HasField("after_ms") and self._injects(id, "timeout", first.name)
-            if times_out or self._choose_event(id, write):
+            if times_out or self._choose_event(id, first.name, write):
                 # No worker has this label, so the tasks of a race cannot win it.
                 for index, task in enumerate(tasks):
                     task.require["dtask-explore"] = "loses"
@@ -99,11 +99,11 @@ class Trial:
             raise ReplayError("dtask.testing.explore cancelled the run", retryable=True)
         return answer
 
-    def _choose_event(self, id: str, write: w.JournalWrite) -> bool:
+    def _choose_event(self, id: str, wait: str, write: w.JournalWrite) -> bool:
         names = {it.name.rpartition("/")[2].partition("#")[0] for it in write.entries if it.kind == w.ENTRY_KIND_EVENT}
         index = next((index for index, (name, _) in enumerate(self.events) if escape_name(name) in names), None)
         if index is not None:
-            self._unsent[id, write.entries[0].name] = self.events.pop(index)
+            self._unsent[id, wait] = self.events.pop(index)
         return index is not None
 
     def ended(self, id: str, ending: Ending) -> None:
@@ -162,9 +162,7 @@ class Probe(DurableSignature):
         self._generated: dict[tuple[object, str], Any] = {}
         """The results of `now` and `uuid`. Each scenario gets the same ones, so that their outcomes can be equal."""
 
-    def attach(
-        self, context: Context, journal: Iterable[w.JournalEntry], commit: Commit, threads: Executor, key_run: int = 0
-    ) -> None:
+    def attach(self, context: Context, journal: w.RunJournal, commit: Commit, threads: Executor) -> None:
         trial, generated, daemons = self.trial, self._generated, _DaemonThreads()
 
         class CountingSteps(Steps):
@@ -183,12 +181,11 @@ class Probe(DurableSignature):
 
         if context.task_id == trial.id:
             trial.attempts.append(_assignment(context, journal))
-        replay = Replay(context, journal, partial(trial.commit, context.task_id, commit), key_run)
+        replay = Replay(context, journal, partial(trial.commit, context.task_id, commit))
         context._flow = CountingFlow(context, replay, self._values, daemons, self._app)
 
     async def await_(self, context: Context) -> Ending:
         ending = await super().await_(context)
-        self.trial.warnings += context._flow._replay.warnings if context._flow else []
         try:
             self.trial.ended(context.task_id, ending)
         except DTaskError as error:
@@ -196,9 +193,9 @@ class Probe(DurableSignature):
         return ending
 
 
-def _assignment(context: Context, journal: Iterable[w.JournalEntry]) -> w.AttemptAssignment:
+def _assignment(context: Context, journal: w.RunJournal) -> w.AttemptAssignment:
     it = w.AttemptAssignment(task_id=context.task_id, task_name=context.task_name, kind=context.type, tags=context.tags)
     it.run, it.attempt, it.scheduled_for_us = context.run, context.attempt, context._scheduled_for_us
     it.payload, it.queue = context.body, context.queue
-    it.journal.entries.extend(journal)
+    it.journal.CopyFrom(journal)
     return it

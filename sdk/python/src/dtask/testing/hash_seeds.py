@@ -93,8 +93,8 @@ def main(output: str) -> None:
     outcomes = []
     with capture(function.app):
         for attempt in map(w.AttemptAssignment.FromString, attempts):
-            problem, replay = asyncio.run(check_command.replay_attempt(signature, attempt))
-            outcomes.append((problem, replay.mismatched_input if problem else 0))
+            problems, replay = asyncio.run(check_command.replay_attempt(signature, attempt))
+            outcomes.append((problems[-1], replay.mismatched_input) if problems else ("", 0))
     Path(output).write_bytes(pickle.dumps(outcomes))
     # The module may have started threads.
     os._exit(0)

@@ -401,12 +401,14 @@ class AttemptAssignment(_message.Message):
     def __init__(self, token: _Optional[int] = ..., task_id: _Optional[str] = ..., task_name: _Optional[str] = ..., run: _Optional[int] = ..., attempt: _Optional[int] = ..., kind: _Optional[str] = ..., payload: _Optional[bytes] = ..., scheduled_for_us: _Optional[int] = ..., run_timeout_ms: _Optional[int] = ..., step: _Optional[str] = ..., upstreams: _Optional[bytes] = ..., saved: _Optional[bytes] = ..., timezone: _Optional[str] = ..., tags: _Optional[_Mapping[str, str]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., queue: _Optional[str] = ..., journal: _Optional[_Union[RunJournal, _Mapping]] = ..., stores_error_class: _Optional[bool] = ..., moved_from_us: _Optional[int] = ..., follows_unknown_outcome: _Optional[bool] = ..., at_most_once: _Optional[bool] = ...) -> None: ...
 
 class RunJournal(_message.Message):
-    __slots__ = ("entries", "key_run")
+    __slots__ = ("entries", "key_run", "accepts_held_entries")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     KEY_RUN_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_HELD_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[JournalEntry]
     key_run: int
-    def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., key_run: _Optional[int] = ...) -> None: ...
+    accepts_held_entries: bool
+    def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., key_run: _Optional[int] = ..., accepts_held_entries: _Optional[bool] = ...) -> None: ...
 
 class SessionWritten(_message.Message):
     __slots__ = ("writes",)

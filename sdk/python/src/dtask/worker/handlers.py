@@ -79,8 +79,7 @@ class Handlers:
             return
         context = attempt.context = Context.of(assignment, attempt.started_us, attempt.write)
         if isinstance(signature, DurableSignature) and self._commit:
-            journal = assignment.journal
-            signature.attach(context, journal.entries, self._commit, self._step_threads, journal.key_run)
+            signature.attach(context, assignment.journal, self._commit, self._step_threads)
         attempt.spawned = spawned.Spawned()
         self._streams.enter()
         if signature.is_async:
