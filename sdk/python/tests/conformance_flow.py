@@ -1,18 +1,19 @@
-"""Interprets the programs of the conformance suite's task type `flow`.
-
-The SDK compares the variables of closures, watches public attributes, and takes a call in a `for` loop for a repeated
-one. The suite tests only the rules that all languages share, so this uses private attributes and `while`.
-"""
+"""Interprets the programs of the conformance suite's task type `flow`."""
 
 import asyncio
 import json
 import time
 from collections.abc import Awaitable
 from contextlib import suppress
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
 import dtask
+
+# A body gets its operation in this way, because its arguments are compared.
+step: ContextVar["Step"] = ContextVar("step")
+loop: ContextVar[tuple["Interpreter", Any]] = ContextVar("loop")
 
 
 class Interpreter:
@@ -21,21 +22,17 @@ class Interpreter:
         self._handles: dict[str, dtask.Child[Any]] = {}
 
     async def each(self, operations: list[Any]) -> list[Any]:
-        results: list[Any] = []
-        while len(results) < len(operations):
-            results.append(await self.perform(operations[len(results)]))
-        return results
+        return [await self.perform(it) for it in operations]
 
     async def perform(self, op: Any, seconds: float = 0) -> Any:
         flow = self._flow.options(any_input=op.get("any_input"))
         match op:
             case {"step": name}:
-                step = Step(self, self._file, op, seconds)
-                body = step.in_thread if self._in_threads and "inner" not in op else step.in_loop
+                step.set(Step(self, self._file, op, seconds))
+                body = step_in_thread if self._in_threads and "inner" not in op else step_in_loop
                 delay, timeout = duration(op, "retry_delay_ms"), duration(op, "timeout_ms")
                 flow = flow.options(retries=op.get("retries"), retry_delay=delay, timeout=timeout)
-                flow = flow if "input" in op else flow.options(any_input=True)
-                return await catching(op, flow.step(name, body, op.get("input")))
+                return await catching(op, flow.step(name, body, *([op["input"]] if "input" in op else [])))
             case {"sleep": name}:
                 return await flow.sleep(name, op["ms"] / 1000)
             case {"event": name}:
@@ -68,17 +65,19 @@ class Interpreter:
                 return is_new
             case {"replaying": _}:
                 return flow.is_replaying
+            case {"has_earlier_hash": _}:
+                return False
             case {"now": _}:
                 return round((await flow.now()).timestamp() * 1000)
             case {"uuid": _}:
                 return str(await flow.uuid())
             case {"loop": name}:
-
-                async def iterate(state: int) -> int | dtask.Done[int]:
-                    await self.each(op["body"])
-                    return flow.done(state + 1) if state + 1 == op["times"] else state + 1
-
-                return await flow.loop(name, op.get("from", 0), iterate)
+                outer = loop.set((self, op))
+                try:
+                    return await flow.loop(name, op.get("from", 0), iterate)
+                finally:
+                    with suppress(ValueError):
+                        loop.reset(outer)
             case {"try": operations}:
                 try:
                     await self.each(operations)
@@ -92,18 +91,32 @@ class Interpreter:
                 raise RuntimeError(message)
 
 
+async def iterate(flow: dtask.Flow, state: int) -> int | dtask.Done[int]:
+    interpreter, op = loop.get()
+    await interpreter.each(op["body"])
+    return flow.done(state + 1) if state + 1 == op["times"] else state + 1
+
+
+def step_in_thread(*_input: object) -> Any:
+    return step.get().in_thread()
+
+
+async def step_in_loop(*_input: object) -> Any:
+    return await step.get().in_loop()
+
+
 class Step:
     def __init__(self, interpreter: Interpreter, file: Path, op: Any, seconds: float) -> None:
         self._interpreter, self._file, self._op, self._seconds = interpreter, file, op, seconds
 
-    def in_thread(self, _input: object) -> Any:
+    def in_thread(self) -> Any:
         time.sleep(self._seconds)
         self._trace()
         if wait := duration(self._op, "wait_ms"):
             dtask.Context.current().sleep(wait)
         return self._finish()
 
-    async def in_loop(self, _input: object) -> Any:
+    async def in_loop(self) -> Any:
         if "inner" in self._op:
             await self._interpreter.perform(self._op["inner"])
         await asyncio.sleep(self._seconds)

@@ -1,7 +1,6 @@
 """The current SDK and binary continue from the data that each release has stored. See recorded/__init__.py."""
 
 import json
-import logging
 import tarfile
 from collections import Counter
 from collections.abc import Iterator
@@ -33,20 +32,13 @@ def scheduler(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
         yield scheduler.start()
 
 
-def replay_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
-    """A replay only warns about some differences in a step's input."""
-    return [it.message for it in caplog.records if (it.name, it.levelno) == ("dtask.worker", logging.WARNING)]
-
-
 def shown(found: dict[str, Any]) -> dict[str, str]:
     """Unlike equality, this tells types, time zones and the digits of a Decimal apart."""
     return {name: repr(sorted(it) if type(it) is set else it) + repr(type(it)) for name, it in found.items()}
 
 
 @pytest.mark.parametrize(("mode", "is_checked"), [("exact", True), ("default", True), ("default", False)])
-def test_values_are_read_as_they_were_stored(
-    scheduler: Scheduler, mode: str, is_checked: bool, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_values_are_read_as_they_were_stored(scheduler: Scheduler, mode: str, is_checked: bool) -> None:
     program = values.Program(mode, is_checked)
     expected = shown({name: case.arrives for name, case in program.cases.items()})
     with program.app.client as client:
@@ -62,7 +54,6 @@ def test_values_are_read_as_they_were_stored(
     journaled = {name: it for name, it in expected.items() if name not in values.NOT_IN_JOURNALS}
     assert shown(program.step_results) == journaled
     assert program.steps_run == []
-    assert replay_warnings(caplog) == []
 
 
 def passes(index: int, name: str) -> list[str]:
@@ -72,9 +63,7 @@ def passes(index: int, name: str) -> list[str]:
     return [*invoice, *row, f"upload {index}", "any", f"close {index}"]
 
 
-def test_unfinished_journals_finish_without_repeating_a_step(
-    scheduler: Scheduler, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_unfinished_journals_finish_without_repeating_a_step(scheduler: Scheduler) -> None:
     recorded = json.loads((scheduler.log.parent / "effects.json").read_text())
     generated, key, child = recorded["generated"][0], recorded["interrupted"][1], recorded["children"][2]
     declined = "recorded.flows.Declined"
@@ -109,7 +98,6 @@ def test_unfinished_journals_finish_without_repeating_a_step(
                 return error.error_class
 
         assert {id: (outcome(id), recorded.get(id, []), flows.effects[id]) for id in expected} == expected
-    assert replay_warnings(caplog) == []
 
 
 @pytest.mark.parametrize("vendor", outbox_rows.SUBMITTED_IDS)

@@ -41,11 +41,6 @@ class Invoice:
         return effect(f"send {self.id}")
 
 
-class Mailer:
-    def __init__(self, address: str) -> None:
-        self.address = address
-
-
 def pay(invoice: Invoice, *, day: date) -> Decimal:
     effect(f"pay {invoice.id} on {day}")
     return invoice.total
@@ -56,14 +51,15 @@ async def inputs(flow: dtask.Flow, day: date) -> str:
     """Each form of a step's input, in a loop whose second pass is unfinished."""
     total, rows = Decimal(0), [{"id": 1, "name": "Ada"}, {"id": 2, "name": "Bob"}]
     for index, row in enumerate(rows):
-        invoice, mailer = Invoice(row["id"], Decimal("1.10")), Mailer(row["name"])
+        invoice = Invoice(row["id"], Decimal("1.10"))
         total += await flow.step("pay", pay, invoice, day=day)
         await flow.step("method", invoice.send)
         await flow.step("partial", partial(effect, f"partial {index}"))
-        await flow.step("field", lambda: effect(f"field {row['name']}"))  # noqa: B023
-        await flow.step("index", lambda: effect(f"index {rows[index]['name']}"))  # noqa: B023
-        await flow.step("default", lambda it=row: effect(f"default {it['name']}"))
-        await flow.step("object", lambda it: effect(f"object {it.address}"), mailer)
+        # In the recording of 0.4.0, these got their data from variables, a default value and a plain object.
+        await flow.step("field", lambda it: effect(f"field {it['name']}"), row)
+        await flow.step("index", lambda rows, at: effect(f"index {rows[at]['name']}"), rows, index)
+        await flow.step("default", lambda it: effect(f"default {it['name']}"), it=row)
+        await flow.step("object", lambda it: effect(f"object {it}"), row["name"])
         await flow.step(f"upload /srv/#{index}", effect, f"upload {index}")
         await flow.options(any_input=True).step("any", lambda _: effect("any"), str(uuid.uuid4()))
         if index == 1:
@@ -90,22 +86,23 @@ class Billing:
     total: Decimal
 
 
+async def count(flow: dtask.Flow, number: int) -> int | dtask.Done[int]:
+    await flow.step("count", effect, f"count {number}")
+    return number + 1 if number < 2 else flow.done(number)
+
+
+async def bill(flow: dtask.Flow, state: Billing) -> Billing | dtask.Done[Decimal]:
+    await flow.step("bill", effect, f"bill {state.month}")
+    if state.month == 3:
+        state.total += await flow.loop("inner", 1, count)
+        await flow.sleep("pause", "1h")
+    total = state.total + Decimal("0.50")
+    return Billing(state.month + 1, total) if state.month < 4 else flow.done(total)
+
+
 @app.durable
 async def loop(flow: dtask.Flow) -> str:
     """The inner loop has finished in the outer loop's third iteration."""
-
-    async def count(number: int) -> int | dtask.Done[int]:
-        await flow.step("count", effect, f"count {number}")
-        return number + 1 if number < 2 else flow.done(number)
-
-    async def bill(state: Billing) -> Billing | dtask.Done[Decimal]:
-        await flow.step("bill", effect, f"bill {state.month}")
-        if state.month == 3:
-            state.total += await flow.loop("inner", 1, count)
-            await flow.sleep("pause", "1h")
-        total = state.total + Decimal("0.50")
-        return Billing(state.month + 1, total) if state.month < 4 else flow.done(total)
-
     return str(await flow.loop("month", Billing(1, Decimal(0)), bill))
 
 
@@ -252,7 +249,7 @@ def record(scheduler: Scheduler, folder: Path) -> None:
     with scheduler.working(app), app.client as client:
         for call in (inputs.call(date(2026, 1, 2)), large.call(LARGE), *(it.call() for it in plain)):
             client.submit(call, id=call.type)
-        client.send("events", "due", date(2026, 2, 1))
+        client.send("events", "due", date(2026, 2, 1), type=date)
         client.send("events", "early", {"a": 1})
         client.send("large", "text", LARGE)
         scheduler.skip("1m")

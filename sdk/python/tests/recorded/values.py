@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path, PurePosixPath
+from types import SimpleNamespace
 from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -181,16 +182,17 @@ class Program:
         self.saved: dict[str, Any] = {}
         self.step_results: dict[str, Any] = {}
         self.steps_run: list[str] = []
-        self.takers, self.givers, self.savers, steps = {}, {}, {}, {}
+        self.takers, self.givers, self.savers, steps = {}, {}, {}, SimpleNamespace()
         for name, case in self.cases.items():
-            steps[name] = self._declare(name, case)
+            setattr(steps, name, self._declare(name, case))
 
         @self.app.durable(f"{mode}-journal")
         async def journal(flow: dtask.Flow) -> None:
-            # The steps share a name, so the run diverges if a value's fingerprint changes.
+            # The steps share a name, so a run from 0.5.0 on diverges if a value's fingerprint changes.
             for name, case in self.cases.items():
                 if name not in NOT_IN_JOURNALS:
-                    self.step_results[name] = await flow.step("value", steps[name], case.sent)
+                    step = getattr(steps, name)
+                    self.step_results[name] = await flow.step("value", step, case.sent)
             await flow.sleep("pause", "1h")
 
         self.journal = journal
