@@ -23,6 +23,8 @@ export type {
   SubmitOptions,
 } from './client.js';
 export type { BatchItem } from './drafts.js';
+export { loop, step } from './durable/declared.js';
+export type { DeclaredLoop, DeclaredStep } from './durable/declared.js';
 export { durable } from './durable/index.js';
 export type {
   Done,

@@ -18,6 +18,11 @@ interface IntendedBreak {
 const INTENDED: IntendedBreak[] = [
   { change: /submitMany|submitBatch/, changelog: 'Catch `BatchRefused` and read its `outcomes`' },
   { change: /catchUnhandled/, changelog: 'Remove `catchUnhandled: true`' },
+  {
+    change: /flow.*\.(step|loop)|DurableStepOptions/i,
+    changelog: 'Declare the body with `step()` or `loop()`',
+  },
+  { change: /warnings/, changelog: 'Read `problems` instead of `warnings`' },
 ];
 
 /** The changes that are not intended, and the intended breaks that are stale or not in the changelog. */

@@ -6,7 +6,7 @@ import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, utimesSync, wri
 import { join } from 'node:path';
 import { after, before, test, type TestContext } from 'node:test';
 import fc from 'fast-check';
-import { Client, DTaskError, FolderStore, StoreError, Worker, durable, steps, task } from 'dtask';
+import { Client, DTaskError, FolderStore, StoreError, Worker, durable, loop, step, steps, task } from 'dtask';
 import type { Outcome, Runnable, Steps, Store, Submitted, Task } from 'dtask';
 import { capture, check, explore, inline, run, startScheduler, type Scheduler } from 'dtask/testing';
 import { temporary, until } from './kit.js';
@@ -140,16 +140,18 @@ test('smaller values are stored where a broadcast or a whole workflow has a lowe
   );
 });
 
+const produce = step(([letter, length]: Parameters<typeof big>) => big(letter, length));
+const twice = loop(async (state: string, flow) => {
+  if (!state) return big('s');
+  await flow.call('inside', echo, 1);
+  return flow.done(state);
+});
 const everything = durable('everything', async (input: string, flow) => {
-  const stepped = await flow.step('step', () => big('n', 5 * MIB));
+  const stepped = await flow.step('step', produce, ['n', 5 * MIB]);
   const called = await flow.call('call', echo, big('o'));
   const mapped = await flow.map('map', echo, [big('p'), 'small', big('q')]);
   const { value: won } = await flow.first('race', { tasks: { only: { type: echo, input: big('r') } } });
-  const looped = await flow.loop('loop', '', async (state) => {
-    if (!state) return big('s');
-    await flow.call('inside', echo, 1);
-    return flow.done(state);
-  });
+  const looped = await flow.loop('loop', '', twice);
   await flow.undo('undo', echo, big('t'));
   return [input, stepped, called, mapped, won, looped, await flow.event('early'), await flow.event('late')];
 });
@@ -246,7 +248,7 @@ test('a worker without the value never calls the handler, and retries whatever t
 
 test('a durable function cannot catch the loss of a recorded value', async (t) => {
   const catching = durable('catching', async (_: void, flow) => {
-    const value = await flow.step('step', () => big('C')).catch(() => 'caught');
+    const value = await flow.step('step', produce, ['C']).catch(() => 'caught');
     await flow.event('go');
     return value.slice(0, 6);
   });
@@ -266,7 +268,8 @@ test('a store that fails briefly costs no attempt, and repeats no handler or ste
     get: async (key) => (fail(), store.get(key)),
   };
   const once = task('once', (text: string) => text + ++runs, { retries: 0 });
-  const stepping = durable('stepping', (_: void, flow) => flow.step('step', () => big('D') + ++runs), {
+  const count = step(() => big('D') + ++runs);
+  const stepping = durable('stepping', (_: void, flow) => flow.step('step', count), {
     retries: 0,
   });
   work(t, [once, stepping], flaky);
@@ -294,7 +297,7 @@ test('a store that hangs does not outlast a timeout, and one that is down submit
 test('without a store, each error about a size points to the store', async (t) => {
   const tasks: Task<void, any>[] = [
     task('result', () => big('G')),
-    durable('step', (_: void, flow) => flow.step('step', () => big('G', 5 * MIB))),
+    durable('step', (_: void, flow) => flow.step('step', produce, ['G', 5 * MIB])),
     durable('child', (_: void, flow) => flow.call('child', echo, big('G'))),
   ];
   work(t, tasks);
@@ -321,9 +324,10 @@ test('the testing kit has the limits of a program with or without a store', asyn
       recording.restore();
     }
   }
+  const copy = step((text: string) => text);
   const explored = durable(
     'explored',
-    async (text: string, flow) => (await flow.step('step', () => text)).length,
+    async (text: string, flow) => (await flow.step('step', copy, text)).length,
   );
   assert.equal((await explore(explored, big('J'), { store })).scenarios[0]!.status, 'succeeded');
 });

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, Fail, TaskFailed, TimedOut, Worker, durable, task } from 'dtask';
+import { Client, Fail, TaskFailed, TimedOut, Worker, durable, loop, step, task } from 'dtask';
 import type { ChildHandle, Flow } from 'dtask';
 import { startScheduler } from 'dtask/testing';
 import { z } from 'zod';
@@ -136,11 +136,12 @@ test('first returns a task, an event or a timeout, and narrows its value by key'
 });
 
 test('compensations run newest first, also those of finished iterations, and only without a success', async () => {
+  const legs = loop(async (leg: number, flow) => {
+    await flow.undo('cancel', note, `leg ${leg}`);
+    return leg === 2 ? flow.done() : leg + 1;
+  });
   const saga = (last: number) => async (flow: Flow) => {
-    await flow.loop('leg', 1, async (leg) => {
-      await flow.undo('cancel', note, `leg ${leg}`);
-      return leg === 2 ? flow.done() : leg + 1;
-    });
+    await flow.loop('leg', 1, legs);
     await flow.call('caught', double, -1).catch(() => {});
     await flow.undo('refund', note, 'refund');
     await flow.call('last', double, last);
@@ -154,30 +155,19 @@ test('compensations run newest first, also those of finished iterations, and onl
 test('a retry reuses the journal, and from runs a call and those after it again', async () => {
   let isBroken = true;
   const ran: string[] = [];
+  const record = step((name: string) => ran.push(name));
   const job = await start(async (flow) => {
-    for (const name of ['a', 'b']) await flow.step(name, () => ran.push(name));
+    for (const name of ['a', 'b']) await flow.step(name, record, name);
     return flow.call('double', double, isBroken ? -1 : 1);
   });
   await assert.rejects(job.result(), TaskFailed);
   isBroken = false;
-  const warned = once(process, 'warning');
   await client.retry(job.id);
-  assert.match((await warned)[0].message, /^retry of .* starts again with a new id/);
   assert.equal(await client.result(job.id), 2);
   await client.retry(job.id, { from: 'b' });
   await client.result(job.id);
   assert.deepEqual(ran, ['a', 'b', 'b']);
   await assert.rejects(client.retry(job.id, { from: '' }), /from is empty/);
-});
-
-test('a bulk retry warns about a child that gets a new id', async () => {
-  bodies.set('bulk', (flow) => flow.call('double', double, -1));
-  const job = await client.submit(parent, undefined, { id: 'bulk', name: 'bulk' });
-  await assert.rejects(job.result(), TaskFailed);
-  const warned = once(process, 'warning');
-  assert.equal((await client.bulk('retry', { name: 'bulk' })).done, 1);
-  assert.match((await warned)[0].message, /^1 of the retried tasks may repeat an effect/);
-  await assert.rejects(client.result(job.id), TaskFailed);
 });
 
 test('a map yields to the event loop, and is written in several batches', async () => {

@@ -1,12 +1,25 @@
 // The durable task type of the conformance suite, which interprets a small program.
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { appendFileSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Fail, Retry, TaskFailed, TimedOut, durable, type DurableFlow, type StartedChild } from 'dtask';
+import {
+  Fail,
+  Retry,
+  TaskFailed,
+  TimedOut,
+  durable,
+  loop,
+  step,
+  type DurableFlow,
+  type StartedChild,
+  type StepContext,
+} from 'dtask';
 
 interface Step {
   step: string;
   value?: unknown;
   key?: boolean;
+  reads_key?: boolean;
   bytes?: number;
   fail?: 'permanent' | 'retryable';
   fail_times?: number;
@@ -42,6 +55,7 @@ type Operation =
   | { release: string }
   | { id: string }
   | { replaying: true }
+  | { has_earlier_hash: true }
   | { now: true }
   | { uuid: true }
   | { loop: string; times: number; body: Operation[]; from?: number; any_input?: boolean }
@@ -50,6 +64,12 @@ type Operation =
   | { raise: string };
 
 const optionsOf = ({ queue }: Child) => (queue === undefined ? {} : { queue });
+
+/** The suite varies everything but a call's input, so a body gets its work in a way that no replay compares. */
+const current = new AsyncLocalStorage<(argument?: any) => Promise<any>>();
+const withContext = step((_: unknown, context) => current.getStore()!(context));
+const withoutContext = step((_: unknown) => current.getStore()!());
+const iteration = loop<number, number>((state) => current.getStore()!(state));
 
 class Interpreter {
   readonly handles = new Map<string, StartedChild>();
@@ -77,6 +97,7 @@ class Interpreter {
     if ('release' in it) return flow.release(it.release);
     if ('id' in it) return this.idOf(it.id);
     if ('replaying' in it) return flow.isReplaying;
+    if ('has_earlier_hash' in it) return true;
     if ('now' in it) return (await flow.now()).getTime();
     if ('uuid' in it) return flow.uuid();
     if ('overlap' in it) return Promise.all([this.step(it.overlap[0], 300), this.one(it.overlap[1])]);
@@ -92,7 +113,9 @@ class Interpreter {
         await this.all(it.body);
         return state + 1 === it.times ? flow.done(it.times) : state + 1;
       };
-      return flow.loop(it.loop, it.from ?? 0, body, { anyInput: it.any_input });
+      return current.run(body, () =>
+        flow.loop(it.loop, it.from ?? 0, iteration, undefined, { anyInput: it.any_input }),
+      );
     }
     if (!('try' in it)) {
       return this.child(it).catch((error: unknown) => {
@@ -147,21 +170,20 @@ class Interpreter {
       readFileSync(this.file, 'utf8')
         .split('\n')
         .filter((line) => line === it.step).length;
+    const body = async (context?: StepContext) => {
+      if (it.inner) await this.one(it.inner);
+      appendFileSync(this.file, `${it.step}\n`);
+      if (duration > 0) await sleep(duration, undefined, { signal: context!.signal });
+      if (it.fail === 'permanent') throw new Fail('declined');
+      if (it.fail || (it.fail_times && tries() <= it.fail_times))
+        throw it.fail_delay_ms === undefined ? new Error('declined') : new Retry(it.fail_delay_ms);
+      if (it.key) return context!.idempotencyKey;
+      return it.bytes === undefined ? it.value : 'x'.repeat(it.bytes);
+    };
+    const declared = it.key || it.reads_key || duration > 0 ? withContext : withoutContext;
+    const options = { anyInput, retries, retryDelay, timeout };
     try {
-      return await this.flow.step(
-        it.step,
-        async ({ idempotencyKey, signal }) => {
-          if (it.inner) await this.one(it.inner);
-          appendFileSync(this.file, `${it.step}\n`);
-          if (duration > 0) await sleep(duration, undefined, { signal });
-          if (it.fail === 'permanent') throw new Fail('declined');
-          if (it.fail || (it.fail_times && tries() <= it.fail_times))
-            throw it.fail_delay_ms === undefined ? new Error('declined') : new Retry(it.fail_delay_ms);
-          if (it.key) return idempotencyKey;
-          return it.bytes === undefined ? it.value : 'x'.repeat(it.bytes);
-        },
-        { input, anyInput, retries, retryDelay, timeout },
-      );
+      return await current.run(body, () => this.flow.step(it.step, declared, input, options));
     } catch (error) {
       if (it.catch) return 'caught';
       throw error;

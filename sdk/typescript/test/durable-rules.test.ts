@@ -1,10 +1,10 @@
-// Inputs, step options and warnings of durable functions, on a real scheduler with a simulated clock.
+// Step options, guards and checks of durable functions, on a real scheduler with a simulated clock.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, Fail, TaskFailed, Worker, durable, task, type DurableFlow, type StepContext } from 'dtask';
+import { Client, Fail, TaskFailed, Worker, durable, loop, step, task, type DurableFlow } from 'dtask';
 import { check, explore, startScheduler } from 'dtask/testing';
 
 type Body = (flow: DurableFlow) => unknown;
@@ -18,44 +18,15 @@ const noted: unknown[] = [];
 const note = task('note', (value: unknown) => void noted.push(value));
 const listen = durable('listen', (_: void, flow) => flow.event('a/b'));
 const nothing = () => {};
-const shrinking = durable('shrinking', async (_: void, flow): Promise<unknown> => {
-  for (const currency of await flow.step('before', () => ['EUR'])) {
-    const input = [currency, flow.context.attempt === 1 ? 'a' : 'b'];
-    await flow.step('unchecked', nothing);
-    await flow.step('checked', nothing, { input });
-    await flow.sleep('pause', '1s');
-  }
-  return null;
-});
-const disguised = durable('disguised', async (_: void, flow): Promise<unknown> => {
-  const batch = { id: 7 };
-  let cursor = '';
-  for (const row of flow.context.attempt === 1 ? ['a', 'b'] : ['b']) {
-    const file = '/tmp/row';
-    cursor += 'x';
-    await flow.step('literal', nothing, { input: 'row.txt' });
-    await flow.step('outer', nothing, { input: { batch: batch.id } });
-    await flow.step('inner', nothing, { input: [file] });
-    await flow.step('assigned', nothing, { input: cursor });
-    await flow.step('item', nothing, { input: row.length });
-    for (let tries = 0; tries < 2; tries++) await flow.step('retried', nothing, { input: row.length });
-    await flow.sleep('pause', '1s');
-  }
-  return null;
-});
-const forgetful = durable('forgetful', async (_: void, flow): Promise<unknown> => {
-  const rows: string[] = [];
-  await flow.step('list', () => rows.push('a'));
-  const left = await flow.step('copy', () => rows);
-  return flow.loop('each', 0, () => (left.shift() ? 0 : flow.done(null)));
-});
+const ANY = { anyInput: true } as const;
+const echo = step((value: unknown) => value);
 
 const scheduler = await startScheduler({ clock: '2080-01-01T00:00:00Z' });
 const client = new Client(scheduler);
 const logged: string[] = [];
 const worker = new Worker({
   servers: scheduler.servers,
-  tasks: [anything, note, listen, shrinking, disguised, forgetful],
+  tasks: [anything, note, listen],
   notify: (line) => logged.push(line),
 });
 void worker.run();
@@ -77,73 +48,80 @@ async function start(body: Body, type = anything) {
 const resultOf = async (body: Body) => (await start(body)).result();
 const logOf = ({ id }: { id: string }) => logged.filter((it) => it.startsWith(`task ${id} `)).join('\n');
 
-test('calls with one name diverge if their list has changed', async () => {
-  const calls: ((flow: DurableFlow, row: number) => unknown)[] = [
-    (flow, row) => flow.step('pay', nothing, { input: new Set([BigInt(row)]) }),
-    (flow, row) => flow.start('pay', note, row),
-    (flow, row) => flow.loop('pay', row, flow.done),
-  ];
-  for (const call of calls) {
-    const job = await start(async (flow) => {
-      for (const row of flow.context.attempt === 1 ? [1, 2, 3] : [2, 3]) {
-        await call(flow, row);
-        await flow.sleep('pause', '1s');
-      }
-    });
-    assert.match(logOf(job), /DIVERGED: .* `pay` another input/);
-    await client.cancel(job.id);
-  }
-});
-
-test('a replay warns once about steps that only their order tells apart', async () => {
-  const job = await start(async (flow) => {
-    for (const row of [1, 2, 3]) {
-      await flow.step('bare', nothing);
-      await flow.step('silenced', nothing, { anyInput: true });
-      await flow.step('keys', nothing, { input: flow.isReplaying ? { row, a: 1 } : { a: 1, row } });
-      await flow.now();
-      await flow.sleep('pause', '1s');
-    }
-  });
-  await job.result();
-  assert.match(logOf(job), /^.*`bare` are matched by order only.*$/);
-});
-
-test('an input that hides its state counts as no input', async () => {
-  const job = await start(async (flow) => {
-    for (const row of ['1', '2']) {
-      await flow.step('hidden', nothing, { input: { query: new URLSearchParams({ row }) } });
-      await flow.step('visible', nothing, { input: { row, options: {}, at: new Date(0) } });
-      await flow.sleep('pause', '1s');
-    }
-  });
-  await job.result();
-  assert.match(logOf(job), /^.*`hidden` are matched by order only.*$/);
-});
-
-test('check and the worker warn about a single call with another input, and the run continues', async () => {
+test('check and the worker stop a single call with another input, until a deploy repairs it', async (t) => {
+  t.after(() => (process.exitCode = 0));
   let price = 1;
   const job = await start(async (flow) => {
-    const { id } = await flow.start('child', note, price, { anyInput: true });
-    const paid = await flow.step('single', () => price, { input: price });
+    const { id } = await flow.start('child', note, price, ANY);
+    const paid = await flow.step('single', echo, price);
     await flow.event('go');
     assert.ok(id && !flow.isReplaying);
     return paid;
   });
   price = 2;
-  const { problems, warnings } = await check({ tasks: [anything], client, print: nothing });
-  assert.deepEqual([problems, warnings?.length], [[], 1]);
-  assert.match(warnings![0]!.warning, /`single` has another input/);
+  const { problems } = await check({ tasks: [anything], client, print: nothing });
+  assert.match(problems.map((it) => it.error).join('\n'), /^DIVERGED: .* `single` another input.*$/);
   await job.send('go');
+  await scheduler.skip(0);
+  assert.match(logOf(job), /DIVERGED: .* `single` another input/);
+  price = 1;
+  await scheduler.skip('1h');
   assert.equal(await job.result(), 1);
-  assert.match(logOf(job), /`single` has another input/);
+});
+
+test('check lists every refused call that a replay reaches, and runs none of them', async (t) => {
+  t.after(() => (process.exitCode = 0));
+  const version = (options: any, event: any) => async (flow: DurableFlow) => {
+    await flow.step('first', () => noted.push('first'), options);
+    await flow.loop(
+      'each',
+      0,
+      async () => {
+        await flow.step('second', () => noted.push('second'), options);
+        return flow.done(await flow.event('go', event));
+      },
+      options,
+    );
+  };
+  const job = await start(version(ANY, {}));
+  bodies.set(job.id, version(undefined, { timout: '1d' }));
+  const lines: string[] = [];
+  const before = noted.length;
+  await check({ tasks: [anything], client, print: (it) => lines.push(it) });
+  assert.equal(lines.pop(), 'checked 1 unfinished run; 1 would not continue');
+  assert.deepEqual(
+    lines.map((it) => /DIVERGED: .*?`(.*?)`/.exec(it)?.[1]),
+    ['first', 'each', 'each/1/second', 'go'],
+  );
+  assert.deepEqual([process.exitCode, noted.length], [1, before]);
+  await client.cancel(job.id);
+});
+
+test('check knows the step that has started, also after a finished iteration', async (t) => {
+  t.after(() => (process.exitCode = 0));
+  let failures = 1;
+  const pay = step((_, _context) => assert.ok(failures-- <= 0, new RangeError('the reply was lost')));
+  const once = loop(async (_: number, flow) => flow.done(await flow.step('pay', pay)));
+  const job = await start((flow) => flow.loop('once', 0, once).then(() => flow.event('go')));
+  assert.deepEqual((await check({ tasks: [anything], client, print: nothing })).problems, []);
+  await client.cancel(job.id);
+
+  failures = Infinity;
+  const failing = await start((flow) => flow.step('pay', pay));
+  bodies.set(failing.id, (flow) => flow.step('charge', pay));
+  const { problems } = await check({ tasks: [anything], client, print: nothing });
+  assert.match(
+    problems[0]?.error ?? 'it passed',
+    /new step `charge` without reaching the started step `pay`/,
+  );
+  await client.cancel(failing.id);
 });
 
 test('a guard that was false stays false', async () => {
   const answers = await resultOf(async (flow) => {
     const before = flow.context.attempt > 1 && (await flow.changed('v2'));
     await flow.sleep('pause', '1s');
-    return [before, await flow.loop('once', 0, async () => flow.done(await flow.changed('v2')))];
+    return [before, await flow.loop('once', 0, async () => flow.done(await flow.changed('v2')), ANY)];
   });
   assert.deepEqual(answers, [false, false]);
 });
@@ -152,7 +130,7 @@ test('a step uses its own retries, and its last error can be caught', async () =
   const attempts: number[] = [];
   const caught = await resultOf((flow) => {
     const body = () => Promise.reject(new RangeError(`try ${attempts.push(flow.context.attempt)}`));
-    return flow.step('charge', body, { retries: 2 }).catch(String);
+    return flow.step('charge', body, { ...ANY, retries: 2 }).catch(String);
   });
   assert.deepEqual([caught, attempts], ['RangeError: try 3', [1, 2, 3]]);
 });
@@ -160,7 +138,9 @@ test('a step uses its own retries, and its last error can be caught', async () =
 test("a step's timeout ends its subprocess, drops its late result and is never permanent by itself", async () => {
   const results = await resultOf(async (flow) => {
     const slow = () => once(spawn('sleep', ['60']), 'exit').then(([, signal]) => noted.push(signal));
-    const error = await flow.step('slow', slow, { timeout: 20, retries: 0 }).catch((it: Error) => it.name);
+    const error = await flow
+      .step('slow', slow, { ...ANY, timeout: 20, retries: 0 })
+      .catch((it: Error) => it.name);
     const { attempt } = flow.context;
     const timeout = attempt === 1 ? 20 : '30d';
     return [
@@ -168,45 +148,20 @@ test("a step's timeout ends its subprocess, drops its late result and is never p
       await flow.step(
         'again',
         ({ signal }) => Promise.resolve<unknown>(attempt > 1 || once(signal, 'abort')),
-        { timeout },
+        { ...ANY, timeout },
       ),
     ];
   });
   assert.deepEqual([results, noted.at(-1)], [['StepTimeout', true], 'SIGTERM']);
 });
 
-test('unusable options and a changed input get a warning, and the step runs', async () => {
-  const job = await start(async (flow) => {
-    const order = { total: 100 };
-    await flow.step('old', nothing, { maxAttempts: 1, timeout: 'soon' } as never);
-    return flow.step('discount', () => (order.total -= 10), { input: order });
-  });
-  assert.equal(await job.result(), 90);
-  assert.match(
-    logOf(job),
-    /unknown option maxAttempts.*\n.*option timeout.*\n.*`discount` has changed its input/,
-  );
-});
-
-test('a race around a wait gets a warning: at once, or else when it ends', async () => {
-  const { signal } = new AbortController();
-  const timer = once(signal, 'expired');
-  const direct = await start((flow) => Promise.race([timer, flow.event('direct')]));
-  const wrapped = await start((flow) => Promise.race([flow.event('wrapped').then(String), timer]));
-  const plain = await start((flow) => flow.event('plain'));
-  assert.match(logOf(direct), /around the wait `direct` has no effect.*`timeout`/);
-  signal.dispatchEvent(new Event('expired'));
-  for (const { id } of [direct, wrapped, plain]) await client.cancel(id);
-  assert.match(logOf(wrapped), /around the wait `wrapped`/);
-  assert.equal(logOf(plain), '');
-});
-
 test('now and uuid are recorded, and a parent sends its child an event', async () => {
   const seen: unknown[] = [];
+  const send = step((id: string) => client.send(id, 'a/b', 'hello'));
   const heard = await resultOf(async (flow) => {
     const child = await flow.start('child', listen, undefined);
     seen.push([(await flow.now()).toISOString(), await flow.uuid(), child.id]);
-    await flow.step('send', () => client.send(child.id, 'a/b', 'hello'));
+    await flow.step('send', send, child.id);
     return flow.join(child);
   });
   assert.deepEqual([heard, seen[0]], ['hello', seen[1]]);
@@ -233,9 +188,11 @@ test('a released compensation does not run', async () => {
 
 test('a paused run stops before its next step, and a retry keeps the key of a failed step', async () => {
   const keys: string[] = [];
+  const build = step(async (id: string) => void (await client.pause(id)));
+  const deploy = step((_, { idempotencyKey }) => assert.equal(keys.push(idempotencyKey), 2, new Fail('no')));
   const job = await start(async (flow) => {
-    await flow.step('build', async () => void (await client.pause(flow.context.taskId)));
-    await flow.step('deploy', ({ idempotencyKey }) => assert.equal(keys.push(idempotencyKey), 2));
+    await flow.step('build', build, flow.context.taskId);
+    await flow.step('deploy', deploy);
   });
   assert.equal(keys.length, 0);
   await client.resume(job.id);
@@ -245,20 +202,11 @@ test('a paused run stops before its next step, and a retry keeps the key of a fa
   assert.equal(keys[1], keys[0]);
 });
 
-test('a loop gets a copy of its initial state, or the state itself if JSON cannot hold it', async () => {
-  const shared: number[] = [];
-  const results = await resultOf(async (flow) => [
-    await flow.loop('copy', shared, (state) => flow.done(state.push(1))),
-    await flow.loop('big', 1n, (state) => flow.done(typeof state)),
-  ]);
-  assert.deepEqual([results, shared], [[1, 'bigint'], []]);
-});
-
-test('explore finds the variables that a step and a loop lose at a sleep', async () => {
+test('explore finds the variables that closures with anyInput lose at a sleep', async () => {
   const lossy = durable('lossy', async (_: void, flow) => {
     let [total, pages] = [100, 0];
-    await flow.step('discount', () => (total = 90));
-    await flow.loop('pages', 1, (page) => (pages++, flow.done(page)));
+    await flow.step('discount', () => (total = 90), ANY);
+    await flow.loop('pages', 1, (page) => (pages++, flow.done(page)), ANY);
     await flow.sleep('pause', '1d');
     return [total, pages];
   });
@@ -266,67 +214,9 @@ test('explore finds the variables that a step and a loop lose at a sleep', async
   assert.throws(verify, /\[ 100, 0 ]\n.*no replay after a sleep: succeeded: \[ 90, 1 ]\n.*restores only/);
 });
 
-test('a guard is false before a step that may have used its key', async () => {
-  const lose = () => Promise.reject(new RangeError('the reply was lost'));
-  const steps = [
-    [lose, true],
-    [({ signal }: StepContext) => signal.aborted || lose(), true],
-    [(_step: StepContext) => lose(), false],
-    [(..._all: unknown[]) => lose(), false],
-    [lose.bind(undefined), false],
-  ] as const;
-  for (const [body, isNew] of steps) {
-    const deployed: Body = (flow) => (flow.context.attempt > 1 ? flow.changed('v2') : flow.step('pay', body));
-    assert.equal(await resultOf(deployed), isNew, String(body));
-  }
-});
-
-test('a list that shrinks from 2 items to 1 warns without an input, and diverges with one', async () => {
-  const job = await start(nothing, shrinking);
-  assert.match(logOf(job), /`unchecked` are matched by order only[^]*DIVERGED: .* `checked`/);
-  assert.doesNotMatch(logOf(job), /`before`/);
-  const { problems } = await check({ tasks: [shrinking], client, print: nothing });
-  process.exitCode = 0;
-  assert.match(problems[0]?.error ?? 'it passed', /DIVERGED: .* `checked`/);
-  await client.cancel(job.id);
-});
-
-test('a list that shrinks from 2 items to 1 warns wherever its call is', async () => {
-  const calls: ((flow: DurableFlow, row: string, index: number) => unknown)[] = [
-    (flow, row) => flow.step('pay', () => row),
-    (flow, row, index) => flow.step(`pay-${index}`, () => row),
-    (flow, row) => flow.loop('pay', 0, () => flow.done(row)),
-  ];
-  for (const call of calls) {
-    const lines: string[] = [];
-    const job = await start(async (flow) => {
-      for (const [index, row] of (flow.context.attempt === 1 ? ['a', 'b'] : ['b']).entries()) {
-        await call(flow, row, index);
-        await flow.sleep('pause', '1s');
-      }
-    });
-    await job.result();
-    for await (const text of client.logs(job.id)) lines.push(String(text));
-    assert.match(lines.join(''), /`pay(-0)?` may be one of several in a loop/, String(call));
-  }
-});
-
-test('an input that is the same for each item of a list gets a warning', async () => {
-  const warned = logOf(await start(nothing, disguised)).matchAll(/`(\w+)` does not depend on the item/g);
-  assert.deepEqual(new Set(Array.from(warned, (it) => it[1])), new Set(['literal', 'outer', 'inner']));
-});
-
-test('a step and a loop that change a variable of their function get a warning', async () => {
-  const log = logOf(await start(nothing, forgetful));
-  assert.match(
-    log,
-    /^.*step `list` changes the variable `rows`.*\n.*loop `each` changes the variable `left`.*$/,
-  );
-});
-
 test('check replays a run with the time from which it moved', async (t) => {
   const payroll = durable('payroll', async (_: void, flow): Promise<unknown> => {
-    await flow.step(`pay ${flow.context.movedFrom?.getUTCDate()}`, nothing);
+    await flow.step(`pay ${flow.context.movedFrom?.getUTCDate()}`, echo);
     return flow.event('go');
   });
   const own = await startScheduler({ clock: '2026-01-01T00:00:00Z', tasks: [payroll] });

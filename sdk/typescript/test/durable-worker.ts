@@ -1,13 +1,14 @@
 // A worker whose process is killed in the second step of its first attempt.
-import { Worker, durable } from 'dtask';
+import { Worker, durable, step } from 'dtask';
 
-const fragile = durable('fragile', async (_: void, flow) => {
-  const first = await flow.step('first', () => process.pid);
-  const second = await flow.step('second', ({ idempotencyKey }) => {
-    process.stdout.write(`${idempotencyKey}\n`);
-    if (flow.context.attempt === 1) process.kill(process.pid, 'SIGKILL');
-    return process.pid;
-  });
-  return [first, second];
+const pid = step(() => process.pid);
+const die = step((attempt: number, { idempotencyKey }) => {
+  process.stdout.write(`${idempotencyKey}\n`);
+  if (attempt === 1) process.kill(process.pid, 'SIGKILL');
+  return process.pid;
 });
+const fragile = durable('fragile', async (_: void, flow) => [
+  await flow.step('first', pid),
+  await flow.step('second', die, flow.context.attempt, { anyInput: true }),
+]);
 await new Worker({ tasks: [fragile] }).run();

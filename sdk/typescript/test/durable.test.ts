@@ -9,7 +9,20 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { SpanStatusCode } from '@opentelemetry/api';
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
-import { Client, Fail, TimedOut, Worker, configure, durable, steps, task, use, type Flow } from 'dtask';
+import {
+  Client,
+  Fail,
+  TimedOut,
+  Worker,
+  configure,
+  durable,
+  loop,
+  step,
+  steps,
+  task,
+  use,
+  type Flow,
+} from 'dtask';
 import { tracing } from 'dtask/opentelemetry';
 import { capture, inline, run, startScheduler } from 'dtask/testing';
 import { z } from 'zod';
@@ -21,7 +34,11 @@ const bodies = new Map<string, (flow: Flow) => unknown>();
 const anything = durable('anything', (_: void, flow) => bodies.get(flow.context.taskId)!(flow), {
   noRetryOn: [Declined],
 });
-const greet = durable('greet', ({ name }, flow) => flow.step('greet', () => `hello ${name.toUpperCase()}`), {
+const ANY = { anyInput: true } as const;
+const nothing = step(() => {});
+const clock = step(async () => new Date(0));
+const hello = step((name: string) => `hello ${name.toUpperCase()}`);
+const greet = durable('greet', ({ name }, flow) => flow.step('greet', hello, name), {
   schema: z.object({ name: z.string().default('ada') }),
 });
 
@@ -54,9 +71,10 @@ async function waitsFor(id: string, code: string): Promise<void> {
 
 test('steps run once across a sleep of 30 days, which runs no catch or finally and keeps nothing', async () => {
   const seen: string[] = [];
+  const count = step(() => seen.push('count'));
   let local!: WeakRef<object>;
   const sleeper = await start(async (flow) => {
-    const cart = { count: await flow.step('count', () => seen.push('count')) };
+    const cart = { count: await flow.step('count', count) };
     local = new WeakRef(cart);
     try {
       await flow.sleep('pause', '30d');
@@ -111,10 +129,10 @@ test('a timeout can be caught, and otherwise fails the run without a retry', asy
 test('a permanent failure is the same error live and on replay, and a retry starts again', async () => {
   const errors: unknown[] = [];
   let charges = 0;
+  const charge = step(() => {
+    if (++charges === 1) throw new Declined('no funds');
+  });
   const order = await start(async (flow) => {
-    const charge = () => {
-      if (++charges === 1) throw new Declined('no funds');
-    };
     const error = await flow.step('charge', charge).catch((it: Error) => it);
     if (!error) return 'paid';
     errors.push([error.constructor, error.name, error.message]);
@@ -131,15 +149,14 @@ test('a permanent failure is the same error live and on replay, and a retry star
 });
 
 test('a loop carries its state across waits, and the journal lists its changes', async () => {
-  const bill = await start(async (flow) => {
-    const total: number = await flow.loop('month', { month: 1, sum: 0 }, async ({ month, sum }) => {
-      sum += await flow.step('invoice', () => 10 * month);
-      if (month === 3) return flow.done(sum);
-      await flow.sleep('pause', '30d');
-      return { month: month + 1, sum };
-    });
-    return total;
+  const invoice = step((cents: number) => cents);
+  const monthly = loop(async ({ month, sum }: { month: number; sum: number }, flow, price: number) => {
+    sum += await flow.step('invoice', invoice, price * month);
+    if (month === 3) return flow.done(sum);
+    await flow.sleep('pause', '30d');
+    return { month: month + 1, sum };
   });
+  const bill = await start((flow): Promise<number> => flow.loop('month', { month: 1, sum: 0 }, monthly, 10));
   await waitsFor(bill.id, 'sleep');
   await scheduler.skip('60d');
   assert.equal(await bill.result(), 60);
@@ -154,8 +171,9 @@ test('a loop carries its state across waits, and the journal lists its changes',
 });
 
 test('a journal with large values is listed in several pages', async () => {
+  const read = step((length: number) => 'x'.repeat(length));
   const large = await start(async (flow) => {
-    for (const length of [1_100_000, 1]) await flow.step('read', () => 'x'.repeat(length));
+    for (const length of [1_100_000, 1]) await flow.step('read', read, length);
   });
   await large.result();
   const lengths = [];
@@ -164,15 +182,18 @@ test('a journal with large values is listed in several pages', async () => {
 });
 
 test('a call returns the recorded JSON also the first time, and follows exactValues', async (t) => {
+  const finish = loop((first: Date, flow) => flow.done(first));
   const body = async (flow: Flow) => {
-    const nothing: undefined = await flow.step('nothing', () => {});
-    const at: string = await flow.step('clock', async () => new Date(0));
-    const state: string = await flow.loop('once', new Date(0), (first) => flow.done(first));
-    return [typeof nothing, typeof at, typeof state];
+    const none: undefined = await flow.step('nothing', nothing);
+    const at: string = await flow.step('clock', clock);
+    const state: string = await flow.loop('once', new Date(0), finish);
+    return [typeof none, typeof at, typeof state];
   };
   const refused = await start((flow) => body(flow).catch(() => 'caught'));
   await assert.rejects(refused.result(), { errorClass: 'ValueRefused', detail: /steps.clock/ });
-  const looping = await start((flow) => flow.loop('once', new Date(0), (first) => flow.done(typeof first)));
+  const looping = await start((flow) =>
+    flow.loop('once', new Date(0), (first) => flow.done(typeof first), ANY),
+  );
   await assert.rejects(looping.result(), { errorClass: 'ValueRefused', detail: /loops.once/ });
   configure({ exactValues: false });
   t.after(() => configure({ exactValues: true }));
@@ -183,15 +204,15 @@ test('a run that began without exactValues replays its inexact values with them'
   configure({ exactValues: false });
   t.after(() => configure({ exactValues: true }));
   let isWaiting = false;
-  const job = await start(async (flow) => {
-    const at = await flow.step('clock', () => new Date(0));
-    return flow.loop('once', { since: new Date(0) }, async ({ since }) => {
-      await flow.step('begin', () => {});
-      isWaiting = true;
-      await flow.event('go');
-      return flow.done([at, since]);
-    });
+  const waiting = loop(async ({ since }: { since: Date }, flow, at: string) => {
+    await flow.step('begin', nothing);
+    isWaiting = true;
+    await flow.event('go');
+    return flow.done([at, since]);
   });
+  const job = await start(async (flow) =>
+    flow.loop('once', { since: new Date(0) }, waiting, await flow.step('clock', clock)),
+  );
   while (!isWaiting) await sleep(10);
   configure({ exactValues: true });
   await job.send('go');
@@ -201,8 +222,10 @@ test('a run that began without exactValues replays its inexact values with them'
 test('a step that was aborted is not recorded, and runs again', async () => {
   const id = 'partial';
   bodies.set(id, (flow) =>
-    flow.step('copy', ({ signal }) =>
-      flow.context.attempt > 1 ? 'all' : once(signal, 'abort').then(() => 'some'),
+    flow.step(
+      'copy',
+      ({ signal }) => (flow.context.attempt > 1 ? 'all' : once(signal, 'abort').then(() => 'some')),
+      ANY,
     ),
   );
   const copy = await client.submit(anything, undefined, { id, timeout: '500ms' });
@@ -212,28 +235,32 @@ test('a step that was aborted is not recorded, and runs again', async () => {
 });
 
 test('a missing await, Promise.all and bad arguments fail the run with advice', async () => {
-  const decline = () => Promise.reject(new Fail('no'));
+  const decline = step(() => Promise.reject(new Fail('no')));
   const late = () => Promise.reject(new Error('late'));
-  const nothing = () => {};
   const mistakes: [RegExp, (flow: Flow) => unknown][] = [
     [/returned while a call/, (flow) => void flow.step('a', nothing)],
     [/returned while a call/, (flow) => (void flow.step('a', decline), sleep(200))],
     [/await each one/, (flow) => (void flow.step('a', nothing), flow.sleep('b', '1d'))],
     [/Promise.all inside/, (flow) => Promise.all([flow.step('a', decline), flow.step('b', decline)])],
-    [/Promise.all inside/, (flow) => Promise.all([flow.loop('a', 0, () => nextTurn(1)), flow.changed('b')])],
-    [/timeout inside/, (flow) => Promise.race([flow.step('a', () => sleep(200)), nextTurn().then(late)])],
-    [/not a function/, (flow) => flow.step('a', Promise.resolve() as never)],
-    [/invalid duration "soon"/, (flow) => flow.sleep('a', 'soon').catch(nothing)],
-    [/options must be an object/, (flow) => flow.event('a', '3d' as never)],
+    [
+      /Promise.all inside/,
+      (flow) => Promise.all([flow.loop('a', 0, () => nextTurn(1), ANY), flow.changed('b')]),
+    ],
+    [
+      /timeout inside/,
+      (flow) => Promise.race([flow.step('a', () => sleep(200), ANY), nextTurn().then(late)]),
+    ],
+    [/invalid duration "soon"/, (flow) => flow.sleep('a', 'soon').catch(() => {})],
   ];
   for (const [detail, body] of mistakes) await assert.rejects((await start(body)).result(), { detail });
 });
 
 test('changed code diverges, and continues after a rollback or with a guard', async () => {
   const ran: string[] = [];
+  const record = step((name: string) => ran.push(name));
   const version = (check: (flow: Flow) => boolean | Promise<boolean>) => async (flow: Flow) => {
-    if (await check(flow)) await flow.step('check', () => ran.push('check'));
-    await flow.step('charge', () => ran.push('charge'));
+    if (await check(flow)) await flow.step('check', record, 'check');
+    await flow.step('charge', record, 'charge');
     return flow.event('shipped');
   };
   for (const fixed of [version(() => false), version((flow) => flow.changed('check-first'))]) {
@@ -258,8 +285,9 @@ test('a suspension ends its span without an error, and middleware cannot turn it
   const tracerProvider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
   t.after(use(tracing({ tracerProvider })));
   let charges = 0;
+  const charge = step(() => ++charges);
   const order = await start(async (flow) => {
-    await flow.step('charge', () => ++charges);
+    await flow.step('charge', charge);
     await flow.event('first');
     return flow.event('second');
   });
@@ -303,7 +331,8 @@ test('after a worker is killed, only the unfinished step runs again, with the sa
 
 test('each run of a schedule has its own journal', async () => {
   let count = 0;
-  bodies.set('hourly', (flow) => flow.step('count', () => ++count));
+  const next = step(() => ++count);
+  bodies.set('hourly', (flow) => flow.step('count', next));
   await client.schedule('hourly', { every: '1h', maxRuns: 2 }, anything, undefined);
   await scheduler.skip('2h');
   assert.equal(await client.result('hourly', { run: 2 }), 2);

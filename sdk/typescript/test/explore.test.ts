@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
-import { Again, Client, Fail, TimedOut, durable, task, type Flow } from 'dtask';
+import { Again, Client, Fail, TimedOut, durable, loop, step, task, type Flow } from 'dtask';
 import { check, explore, startScheduler, type Scenario } from 'dtask/testing';
 import { z } from 'zod';
 
@@ -15,13 +15,16 @@ const ship = task('ship', (item: string, { attempt }) => {
   return `label ${item}`;
 });
 
+const nothing = step(() => {});
+const key = step((_, { idempotencyKey }) => idempotencyKey);
+
 const line = ({ fault, at, status, repeated, compensations }: Scenario) =>
   [fault, at, status, ...repeated, ...compensations].filter(Boolean).join(', ');
 
 test('explore crashes, cancels and times out a saga at each record', async () => {
   const order = durable('order', async (id: string, flow) => {
     await flow.undo('refund', refund, id);
-    const receipt = await flow.step('charge', ({ idempotencyKey }) => idempotencyKey);
+    const receipt = await flow.step('charge', key);
     const by = await flow.event<string>('approval', { timeout: '3d' });
     await flow.sleep('pause', '30d');
     return { receipt, by, labels: await flow.map('ship', ship, ['a', 'b']) };
@@ -52,12 +55,13 @@ test('explore crashes, cancels and times out a saga at each record', async () =>
 
 test('explore reports an effect that is not idempotent, and calls that vary between attempts', async () => {
   let balance = 0;
-  const pay = durable('pay', (_: void, flow) => flow.step('pay', () => (balance += 5)));
+  const add = step(() => (balance += 5));
+  const pay = durable('pay', (_: void, flow) => flow.step('pay', add));
   const twice = await explore(pay, undefined, { afterEach: () => (balance = 0) });
   assert.deepEqual(twice.differences.map(line), ['crash before, pay, succeeded, pay']);
   assert.throws(twice.assert, /1 of 4 scenarios .*\n.*no fault: succeeded: 5\n.*`pay`: succeeded: 10$/);
 
-  const varying = durable('varying', (_: void, flow) => flow.step(`try ${flow.context.attempt}`, () => {}));
+  const varying = durable('varying', (_: void, flow) => flow.step(`try ${flow.context.attempt}`, nothing));
   const report = await explore(varying, undefined);
   assert.deepEqual(report.divergences.map(line), ['crash after, try 1, diverged']);
   assert.throws(report.assert, /DIVERGED: .* new step `try 2`/);
@@ -79,7 +83,8 @@ test('explore lets a race between tasks time out, and reports a wait that never 
 
 test('explore says what it lacks, and ends a function that never ends', async () => {
   const of = (body: (flow: Flow) => unknown) => durable('lacking', (_: void, flow) => body(flow));
-  const endless = of((flow) => flow.loop('poll', 0, () => flow.sleep('pause', '1m').then(() => 0)));
+  const poll = loop((_: number, flow) => flow.sleep('pause', '1m').then(() => 0));
+  const endless = of((flow) => flow.loop('poll', 0, poll));
   await assert.rejects(
     explore(endless, undefined, { maxScenarios: 9 }),
     /more than 9 scenarios; use a smaller/,
@@ -104,9 +109,10 @@ test('explore reports a compensation that fails when its step never happened', a
   const strict = task('strict', () => {
     if (!isCharged) throw new Fail('no such charge');
   });
+  const charge = step(() => (isCharged = true));
   const pay = durable('pay', async (_: void, flow) => {
     await flow.undo('refund', strict, undefined);
-    await flow.step('charge', () => (isCharged = true));
+    await flow.step('charge', charge);
   });
   const report = await explore(pay, undefined, { tasks: [strict], afterEach: () => (isCharged = false) });
   assert.throws(
@@ -116,7 +122,8 @@ test('explore reports a compensation that fails when its step never happened', a
 });
 
 test('explore gives up on a step that never returns', async () => {
-  const blocked = durable('blocked', (_: void, flow) => flow.step('wait', () => new Promise(() => {})));
+  const block = step(() => new Promise(() => {}));
+  const blocked = durable('blocked', (_: void, flow) => flow.step('wait', block));
   await assert.rejects(
     explore(blocked, undefined, { timeout: '500ms' }),
     /the scenario with no fault has not finished within 500 ms/,
@@ -126,7 +133,7 @@ test('explore gives up on a step that never returns', async () => {
 test("explore leaves out the task's notifications, unique key and dependencies", async () => {
   // The node would refuse this URL.
   const declared = { notify: { failure: 'no URL' }, unique: 'a', uniqueFor: '1d', afterTask: ['absent'] };
-  const single = durable('single', (_: void, flow) => flow.step('a', () => 1), {
+  const single = durable('single', (_: void, flow) => flow.step('a', nothing), {
     ...declared,
     onUpstreamFailure: 'run',
   });
@@ -137,7 +144,7 @@ test('check replays past a child that a retry has reset', async (t) => {
   const version = (name: string) =>
     durable('order', async (_: void, flow) => {
       await flow.start('child', 'unserved', 1);
-      await flow.step(name, () => {});
+      await flow.step(name, nothing);
       await flow.event('never');
     });
   const scheduler = await startScheduler({
@@ -180,23 +187,22 @@ test('check reports a run whose type has become a plain task', async (t) => {
 
 test('check replays runs, schedules and durable children, and changes nothing', async (t) => {
   const ran: string[] = [];
+  const record = step((name: string) => ran.push(name));
+  const child = durable<boolean>('order', () => {});
+  const monthly = loop(async (month: number, flow, isParent: boolean) => {
+    await flow.undo('refund', refund, 'x');
+    await flow.step('key', key);
+    if (month === 2 && isParent) await flow.call('child', child, false);
+    if (month === 2) await flow.event('never');
+    return month + 1;
+  });
   const version = (extra: (flow: Flow) => unknown) =>
     durable('order', async (isParent: boolean, flow) => {
       await extra(flow);
-      await flow.step('charge', () => ran.push('charge'));
+      await flow.step('charge', record, 'charge');
       await flow.map('ship', ship, ['a', 'broken']).catch(() => {});
       await flow.first('quote', { tasks: { a: { type: ship, input: 'a' } }, events: ['stop'] });
-      await flow.loop('month', 1, async (month) => {
-        await flow.undo('refund', refund, 'x');
-        if (month === 2 && isParent)
-          await flow.call(
-            'child',
-            durable<boolean>('order', () => {}),
-            false,
-          );
-        if (month === 2) await flow.event('never');
-        return month + 1;
-      });
+      await flow.loop('month', 1, monthly, isParent);
     });
   const old = version(() => {});
   const scheduler = await startScheduler({ clock: '2080-01-01T00:00:00Z', tasks: [old, ship] });
@@ -226,7 +232,7 @@ test('check replays runs, schedules and durable children, and changes nothing', 
 
   const passed = { exitCode: 0, lines: ['checked 4 unfinished runs; 0 would not continue'] };
   assert.deepEqual(await checked(old, ship), passed);
-  const added = (flow: Flow) => flow.step('scan', () => ran.push('scan'));
+  const added = (flow: Flow) => flow.step('scan', record, 'scan');
   assert.deepEqual(
     await checked(version(async (flow) => (await flow.changed('scan')) && added(flow))),
     passed,
@@ -249,7 +255,8 @@ test('check runs no step of a run that has read its whole journal', async (t) =>
   const scheduler = await startScheduler();
   t.after(() => scheduler.stop());
   const client = new Client(scheduler);
-  const fresh = durable('fresh', (_: void, flow) => flow.step('first', () => (hasRun = true)));
+  const first = step(() => (hasRun = true));
+  const fresh = durable('fresh', (_: void, flow) => flow.step('first', first));
   let hasRun = false;
   await client.submit(fresh, undefined);
   assert.deepEqual(await check({ tasks: [fresh], client, print: () => {} }), { runs: 1, problems: [] });

@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, Worker, durable, steps, task } from 'dtask';
+import { Client, Worker, durable, step, steps, task } from 'dtask';
 import { attempt, capture, explore, run, startScheduler } from 'dtask/testing';
 import { freeAddress, kill, start, temporary, until } from './kit.js';
 
@@ -102,6 +102,7 @@ test("a running scheduler replaces the environment's cluster, and that of its ta
 });
 
 test("the submits of a function under explore go to explore's scheduler", async () => {
-  const order = durable('order', (_: void, flow) => flow.step('notify', submitEverywhere));
+  const notify = step(submitEverywhere);
+  const order = durable('order', (_: void, flow) => flow.step('notify', notify));
   (await explore(order, undefined)).assert();
 });

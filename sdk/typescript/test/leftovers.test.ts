@@ -10,7 +10,7 @@ import { connect, type AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { after, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, Worker, durable, shared, task } from 'dtask';
+import { Client, Worker, durable, step, shared, task } from 'dtask';
 import { startScheduler } from 'dtask/testing';
 import { temporary } from './kit.js';
 
@@ -76,13 +76,14 @@ const IGNORED: Record<string, () => unknown> = {
 
 const tries = new Map<string, () => unknown>();
 const handler = task('handler', (id: string) => tries.get(id)!());
-const step = durable('step', (id: string, flow) =>
-  flow.step('work', () => tries.get(id)!(), { input: id, retries: 1, retryDelay: 0 }),
+const work = step((id: string) => tries.get(id)!());
+const stepping = durable('step', (id: string, flow) =>
+  flow.step('work', work, id, { retries: 1, retryDelay: 0 }),
 );
 
 const scheduler = await startScheduler();
 const client = new Client(scheduler);
-const worker = new Worker({ ...scheduler, tasks: [handler, step], slots: 100, notify() {} });
+const worker = new Worker({ ...scheduler, tasks: [handler, stepping], slots: 100, notify() {} });
 void worker.run();
 after(async () => {
   stopped.abort();
@@ -92,15 +93,15 @@ after(async () => {
 });
 
 /** Runs `first` in the first try, and returns the result of `second` in the next. */
-async function retried(type: typeof handler | typeof step, first: () => unknown, second: () => unknown) {
+async function retried(type: typeof handler | typeof stepping, first: () => unknown, second: () => unknown) {
   const id = randomUUID();
   tries.set(id, () => (tries.set(id, second), first()));
-  const job = await client.submit(type, id, { retries: type === step ? 0 : 1, backoff: { base: 1 } });
+  const job = await client.submit(type, id, { retries: type === stepping ? 0 : 1, backoff: { base: 1 } });
   return job.result({ timeout: '30s' });
 }
 
 describe('leftovers', { concurrency: true }, () => {
-  for (const type of [handler, step]) {
+  for (const type of [handler, stepping]) {
     for (const [name, start] of Object.entries(AWAITED)) {
       test(`the retry of a ${type.type} waits for ${name}`, async () => {
         let hasEnded = false;

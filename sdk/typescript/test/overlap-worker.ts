@@ -5,7 +5,7 @@ import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { Worker as Thread } from 'node:worker_threads';
-import { Again, Fail, Worker, durable, task, type DurableFlow, type Middleware } from 'dtask';
+import { Again, Fail, Worker, durable, step, task, type DurableFlow, type Middleware } from 'dtask';
 
 /** Only the first try takes `duration` milliseconds. */
 export interface Plan {
@@ -48,41 +48,43 @@ async function failBesideTimer(
   ]);
 }
 
-const step = (type: string, run: (plan: Plan, flow: DurableFlow) => Promise<unknown>) => durable(type, run);
+const flowing = (type: string, run: (plan: Plan, flow: DurableFlow) => Promise<unknown>) =>
+  durable(type, run);
+const pay = step(work);
+const ANY = { anyInput: true } as const;
 const TIMEOUT = { timeout: 200, retryDelay: 0 };
 const refund = task('refund', (file: string) => note(file, 'refund'));
 
 const tasks = [
-  step('step-retry', (plan, flow) => flow.step('pay', () => work(plan), { ...TIMEOUT, retries: 1 })),
-  step('step-delay', (plan, flow) => flow.step('pay', () => work(plan), { timeout: 200, retries: 1 })),
-  step('task-retry', (plan, flow) => flow.step('pay', () => work(plan), TIMEOUT)),
-  step('caught', (plan, flow) =>
+  flowing('step-retry', (plan, flow) => flow.step('pay', pay, plan, { ...TIMEOUT, retries: 1 })),
+  flowing('step-delay', (plan, flow) => flow.step('pay', pay, plan, { timeout: 200, retries: 1 })),
+  flowing('task-retry', (plan, flow) => flow.step('pay', pay, plan, { timeout: 200 })),
+  flowing('caught', (plan, flow) =>
     flow
-      .step('pay', () => work(plan), { ...TIMEOUT, retries: 0 })
-      .catch((error: Error) => flow.step('refund', () => (note(plan.file, 'refund'), error.name))),
+      .step('pay', pay, plan, { ...TIMEOUT, retries: 0 })
+      .catch((error: Error) => flow.step('refund', () => (note(plan.file, 'refund'), error.name), ANY)),
   ),
-  step('raced', async (plan, flow) => {
+  flowing('raced', async (plan, flow) => {
     await flow.undo('refund', refund, plan.file, { queue: flow.context.queue });
-    await Promise.race([
-      flow.step('pay', () => work(plan)),
-      sleep(500).then(() => Promise.reject(new Fail())),
-    ]);
+    await Promise.race([flow.step('pay', pay, plan), sleep(500).then(() => Promise.reject(new Fail()))]);
   }),
-  step('stranded', (_, flow) =>
-    flow.step('pay', () => new Promise(() => {}), { ...TIMEOUT, retries: 0 }).catch((it: Error) => it.name),
+  flowing('stranded', (_, flow) =>
+    flow
+      .step('pay', () => new Promise(() => {}), { ...ANY, ...TIMEOUT, retries: 0 })
+      .catch((it: Error) => it.name),
   ),
-  step('nested', (_, flow) => flow.step('pay', async () => void (await flow.sleep('inner', '1s')))),
-  step('step-subprocess', (plan, flow) =>
-    flow.step('pay', () => failBesideSubprocess(plan), { retries: 1, retryDelay: 0 }),
+  flowing('nested', (_, flow) => flow.step('pay', async () => void (await flow.sleep('inner', '1s')), ANY)),
+  flowing('step-subprocess', (plan, flow) =>
+    flow.step('pay', () => failBesideSubprocess(plan), { ...ANY, retries: 1, retryDelay: 0 }),
   ),
-  step('step-timer', (plan, flow) =>
-    flow.step('pay', (context) => failBesideTimer(plan, context), { retries: 1, retryDelay: 0 }),
+  flowing('step-timer', (plan, flow) =>
+    flow.step('pay', (context) => failBesideTimer(plan, context), { ...ANY, retries: 1, retryDelay: 0 }),
   ),
-  step('earlier-step', async ({ file }, flow) => {
+  flowing('earlier-step', async ({ file }, flow) => {
     let exited: Promise<unknown> | undefined;
-    await flow.step('tunnel', () => void (exited = once(exec(`sleep 2; echo end >> ${file}`), 'exit')));
-    await flow.step('ping', () => Promise.reject(new Fail())).catch(() => {});
-    return flow.step('use', async () => (await exited, 'done'));
+    await flow.step('tunnel', () => void (exited = once(exec(`sleep 2; echo end >> ${file}`), 'exit')), ANY);
+    await flow.step('ping', () => Promise.reject(new Fail()), ANY).catch(() => {});
+    return flow.step('use', async () => (await exited, 'done'), ANY);
   }),
   refund,
   task('subprocess', (plan: Plan) => failBesideSubprocess(plan)),

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
-import { Client, Worker, durable, task } from 'dtask';
+import { Client, Worker, durable, step, task } from 'dtask';
 import { freeAddress, kill, start, temporary, until } from './kit.js';
 
 const folder = temporary();
@@ -15,7 +15,8 @@ const client = new Client({ servers: grpc });
 await until(() => client.workers().catch(() => false));
 
 const report = task('report', (_: void, { progress }) => (progress(100, 'done'), 'reported'));
-const stepping = durable('stepping', (_: void, flow) => flow.step('step', () => 1));
+const one = step(() => 1);
+const stepping = durable('stepping', (_: void, flow) => flow.step('step', one));
 const worker = new Worker({ servers: grpc, tasks: [report, stepping] });
 void worker.run();
 after(async () => {

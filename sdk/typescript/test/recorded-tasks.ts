@@ -1,10 +1,11 @@
 // The program whose data `record.ts` stores with a release, and that `recorded.test.ts` continues with the current
-// SDK. The archives hold its journals, so add tasks and values, but do not change the calls of an existing task.
+// SDK. The archives hold its journals, so add tasks and values, but keep the calls of an existing task. Their
+// inputs must match what the release has recorded.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { Again, Client, Fail, FolderStore, Worker, durable, task } from 'dtask';
+import { Again, Client, Fail, FolderStore, Worker, durable, loop, step, task } from 'dtask';
 import type { Outcome, TaskFailed } from 'dtask';
 import { z } from 'zod';
 import { freeAddress, until } from './kit.js';
@@ -83,23 +84,42 @@ export function program(who: 'release' | 'current') {
     return effect(name);
   });
   const refuse = task('refuse', () => Promise.reject(new RangeError(effect('refuse'))), { retries: 0 });
+  const perform = step(effect);
   const inner = durable('inner', async (_: void, flow) => {
-    const before = await flow.step('before', () => effect('inner before'));
+    const before = await flow.step('before', perform, 'inner before');
     await flow.sleep('pause', '1h');
-    return [before, await flow.step('after', () => effect('inner after'))];
+    return [before, await flow.step('after', perform, 'inner after')];
   });
   const large = task('large', (text: string) => (effect('large child'), `${text}!`));
-  const charge = ({ idempotencyKey }: { idempotencyKey: string }): string => {
+  const charge = step((_: number | void, { idempotencyKey }): string => {
     if (isRelease) throw new Error(effect(idempotencyKey));
     return idempotencyKey;
-  };
+  });
+  const pay = step((row: { id: number }) => effect(`pay ${row.id}`));
+  const copy = step((text: string) => text);
+  const failing = (Class: new (message: string) => Error) =>
+    step((name: string) => Promise.reject(new Class(effect(name))));
+  const [decline, fail, exceed] = [failing(Declined), failing(Fail), failing(RangeError)];
+  const quote = step(() => Promise.reject(new Declined('no (error class: Other)')));
+  const largeStep = step(() => (effect('large step'), LARGE));
+  const valueOf = ([mode, name]: [Mode, string]) => (isRelease ? VALUES[mode][name]![0] : effect(name));
+  const value = step(valueOf);
+  const count = loop(async (n: number, flow) => {
+    const result = await flow.step('count', perform, `count ${n}`);
+    return n < 2 ? n + 1 : flow.done(result);
+  });
+  const read = loop(async (rows: string[], flow, last: number) => {
+    const row = await flow.step('read', perform, `page ${rows.length}`);
+    if (rows.length === 1) await flow.event('go');
+    return rows.length < last ? [...rows, row] : flow.done([...rows, row]);
+  });
 
   const journals = [
     durable('by-input', async (_: void, flow) => {
-      const seen: unknown[] = [await flow.step('a/b #1 é', () => effect('escaped'))];
+      const seen: unknown[] = [await flow.step('a/b #1 é', perform, 'escaped')];
       for (const row of [{ id: 1 }, { id: 2, tags: new Set(['a']), due: CLOCK }, { id: 3 }]) {
         if (row.id === 3) await flow.event('go');
-        seen.push(await flow.step('pay', () => effect(`pay ${row.id}`), { input: row }));
+        seen.push(await flow.step('pay', pay, row));
       }
       return seen;
     }),
@@ -107,14 +127,14 @@ export function program(who: 'release' | 'current') {
       const seen: unknown[] = [];
       for (const id of [1, 2, 3]) {
         if (id === 3) await flow.event('go');
-        seen.push(await flow.step('plain', () => effect(`plain ${id}`)));
-        seen.push(await flow.step('any', () => effect(`any ${id}`), { input: who, anyInput: true }));
+        seen.push(await flow.step('plain', perform, `plain ${id}`));
+        seen.push(await flow.step('any', () => effect(`any ${id}`), { anyInput: true }));
       }
       return seen;
     }),
     durable('samples', async (_: void, flow) => {
       const sampled = `${(await flow.now()).toISOString()} ${await flow.uuid()}`;
-      const recorded = await flow.step('copy', () => sampled);
+      const recorded = await flow.step('copy', copy, sampled);
       await flow.event('go');
       return sampled === recorded;
     }),
@@ -125,45 +145,38 @@ export function program(who: 'release' | 'current') {
       return { added, kept };
     }),
     durable('loop', async (_: void, flow) => {
-      const finished = await flow.loop('finished', 1, async (n) => {
-        const result = await flow.step('count', () => effect(`count ${n}`));
-        return n < 2 ? n + 1 : flow.done(result);
-      });
-      const pages = await flow.loop('pages', [] as string[], async (rows) => {
-        const row = await flow.step('read', () => effect(`page ${rows.length}`));
-        if (rows.length === 1) await flow.event('go');
-        return rows.length < 2 ? [...rows, row] : flow.done([...rows, row]);
-      });
+      const finished = await flow.loop('finished', 1, count);
+      const pages = await flow.loop('pages', [], read, 2);
       return [finished, ...pages];
     }),
     durable('failed-steps', async (_: void, flow) => {
       const once = { retries: 0 };
       const errors = [
-        await flow.step('class', () => Promise.reject(new Declined(effect('class')))).catch(errorOf),
-        await flow.step('plain', () => Promise.reject(new Fail(effect('fail')))).catch(errorOf),
-        await flow.step('tries', () => Promise.reject(new RangeError(effect('tries'))), once).catch(errorOf),
-        await flow
-          .step('quote', () => Promise.reject(new Declined('no (error class: Other)')))
-          .catch(errorOf),
+        await flow.step('class', decline, 'class').catch(errorOf),
+        await flow.step('plain', fail, 'fail').catch(errorOf),
+        await flow.step('tries', exceed, 'tries', once).catch(errorOf),
+        await flow.step('quote', quote).catch(errorOf),
       ];
       await flow.event('go');
       return errors;
     }),
-    durable('step-retry', (_: void, flow) => flow.step('charge', charge, { retries: 1, retryDelay: '1h' })),
-    durable('started-step', (_: void, flow) => flow.step('charge', charge, { input: 7 }), {
+    durable('step-retry', (_: void, flow) =>
+      flow.step('charge', charge, undefined, { retries: 1, retryDelay: '1h' }),
+    ),
+    durable('started-step', (_: void, flow) => flow.step('charge', charge, 7), {
       retries: 1,
       backoff: { base: '1h', max: '1h' },
     }),
     durable('failed-run', async (_: void, flow) => {
-      const before = await flow.step('before', () => effect('before the failure'));
+      const before = await flow.step('before', perform, 'before the failure');
       if (isRelease) throw new Fail('no');
-      return [before, await flow.step('after', () => effect('after the failure'))];
+      return [before, await flow.step('after', perform, 'after the failure')];
     }),
     durable('sleep', async (_: void, flow) => {
       await flow.sleep('finished', '1s');
-      const before = await flow.step('before', () => effect('before the sleep'));
+      const before = await flow.step('before', perform, 'before the sleep');
       await flow.sleep('pending', '1d');
-      return [before, await flow.step('after', () => effect('after the sleep'))];
+      return [before, await flow.step('after', perform, 'after the sleep')];
     }),
     durable('events', async (_: void, flow) => [
       await flow.event('taken'),
@@ -178,7 +191,7 @@ export function program(who: 'release' | 'current') {
         .catch(({ errorClass, detail }: TaskFailed) => `${errorClass}: ${detail}`);
       const pending = await flow.start('pending', slow, 'late child');
       const nested = await flow.start('nested', inner, undefined);
-      const keepsId = (await flow.step('id', () => pending.id)) === pending.id;
+      const keepsId = (await flow.step('id', copy, pending.id)) === pending.id;
       return [finished, failed, keepsId, await flow.join(pending), await flow.join(nested)];
     }),
     durable('races', async (_: void, flow) => [
@@ -203,8 +216,8 @@ export function program(who: 'release' | 'current') {
       throw new Declined('no');
     }),
     durable('blobs', async (_: void, flow) => {
-      const step = await flow.step('step', () => (effect('large step'), LARGE));
-      const values = [step, await flow.call('child', large, step), await flow.event('large')];
+      const text = await flow.step('step', largeStep);
+      const values = [text, await flow.call('child', large, text), await flow.event('large')];
       await flow.event('go');
       return values;
     }),
@@ -213,15 +226,13 @@ export function program(who: 'release' | 'current') {
   /** Has each value as the result of a step. */
   const stepValues = durable('step-values', async (mode: Mode, flow) => {
     const values: Record<string, unknown> = {};
-    for (const [name, [sent]] of Object.entries(VALUES[mode])) {
-      values[name] = await flow.step(name, () => (isRelease ? sent : effect(name)));
+    for (const name of Object.keys(VALUES[mode])) {
+      values[name] = await flow.step(name, value, [mode, name]);
     }
     await flow.event('go');
     received.set(flow.context.taskId, values);
   });
-  const produce = task('produce', ([mode, name]: [Mode, string]) =>
-    isRelease ? VALUES[mode][name]![0] : effect(name),
-  );
+  const produce = task('produce', valueOf);
   const receive = task('receive', (input: unknown, { taskId }) => void received.set(taskId, input));
   const typed = task('typed', (input, { taskId }) => void received.set(taskId, input), { schema: order });
   const saver = task('saver', (_: void, { taskId, saved, save }) => {

@@ -37,7 +37,7 @@ const saga = durable('saga', async (_: void, flow) => {
 let isWaiting = false;
 const pricing = durable('pricing', async (_: void, flow) => {
   const price = await flow.call('price', 'exec', { argv: ['printf', '19.90'] }).catch(() => 'caught');
-  await flow.step('charge', () => {});
+  await flow.now('charge');
   isWaiting = true;
   await flow.event('go');
   return price;

@@ -70,7 +70,7 @@ const functions = Object.entries(RULES).map(([name, [make, rules]]) =>
     name,
     async ({ wrap, inStep }: { wrap: string; inStep: boolean }, flow) => {
       const body = async () => flow.context.attempt > 2 || Promise.reject(await GROUPS[wrap]!(make()));
-      return inStep ? flow.step('pay', body) : body();
+      return inStep ? flow.step('pay', body, { anyInput: true }) : body();
     },
     { ...rules, retries: 1, backoff: { base: 1 } },
   ),
@@ -87,7 +87,9 @@ const passes: string[] = [];
 const replayed = durable('replayed', async (_: void, flow) => {
   const named = (name: string, message: string) => Object.assign(new Fail(message), { name });
   for (const error of [new Fail(MISLEADING), named('Carte refusée', 'no'), named('Declined', QUOTED)]) {
-    await flow.step('pay', () => Promise.reject(error)).catch((it) => passes.push(String(it)));
+    await flow
+      .step('pay', () => Promise.reject(error), { anyInput: true })
+      .catch((it) => passes.push(String(it)));
   }
   return flow.call('child', decline, true).catch((it: TaskFailed) => `${it.errorClass} ${it.detail}`);
 });
@@ -96,7 +98,7 @@ const uncaught = durable(
   async (source: 'step' | 'replay' | 'child', flow) => {
     if (source === 'child') await flow.call('child', decline, true);
     await flow
-      .step('pay', () => Promise.reject(new Declined(MISLEADING)))
+      .step('pay', () => Promise.reject(new Declined(MISLEADING)), { anyInput: true })
       .finally(() => source === 'replay' && flow.sleep('pause', 1));
   },
   { noRetryOn: [Declined] },

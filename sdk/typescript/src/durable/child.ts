@@ -37,7 +37,10 @@ export type ChildOptions = ChildPolicies & { [Name in Exclude<keyof Policies, ke
 
 /** The option of each call whose input a replay compares with the recorded one. */
 export interface InputOptions {
-  /** Takes the recorded entry whatever the input is now, for example if it contains a timestamp. */
+  /**
+   * Takes the recorded entry whatever the input is now, for example if it contains a timestamp. A step or a loop
+   * may then also have a closure as its body, and any value as its input.
+   */
   anyInput?: boolean | undefined;
 }
 
@@ -92,9 +95,12 @@ export class ChildTask {
     throw new TypeError(`${this.#call}: expected a task or the name of a task type, got ${got}`);
   }
 
+  checkOptions(): void {
+    checkOptions(this.#call, this.#options, CHILD, NOT_FOR_CHILDREN);
+  }
+
   /** The encoded `TaskSpec`, without a payload. */
   spec(): Buffer {
-    checkOptions(this.#call, this.#options, CHILD, NOT_FOR_CHILDREN);
     const declared = this.#declared;
     // As for a workflow step, a declared display name applies only when the task is submitted by itself.
     const given = overlay(declared?.policies, { name: null, ...this.#options });

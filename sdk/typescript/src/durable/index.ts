@@ -9,6 +9,7 @@ import type {
   StartedChild,
   Winner,
 } from './child.js';
+import type { DeclaredLoop, DeclaredStep, LoopBody, StepBody } from './declared.js';
 import type { Json } from '../json.js';
 import { define, type Context, type Task, type TaskOptions } from '../task.js';
 import type { Duration } from '../times.js';
@@ -22,15 +23,27 @@ export interface Flow {
   /** The context of the current attempt. */
   readonly context: Context;
   /**
-   * Runs `body` unless its result is recorded, and returns the recorded JSON, of at most 4 MiB. An error that
-   * forbids a retry is recorded too, and the call rejects with a `Fail` that has its message and class name.
-   * Without `retries`, any other error ends the attempt and cannot be caught, and the retry runs `body` again.
-   * A replay restores only the result, and not the changes that `body` has made to variables.
+   * Runs `body` with `input` unless its result is recorded, and returns the recorded JSON, of at most 4 MiB. The
+   * run diverges if a replay passes another input, and fails if `body` changes it. An error that forbids a retry
+   * is recorded too, and the call rejects with a `Fail` that has its message and class name. Without `retries`,
+   * any other error ends the attempt and cannot be caught, and the retry runs `body` again.
    */
+  step<Input, Result>(
+    name: string,
+    body: DeclaredStep<Input, Result>,
+    ...rest: InputAnd<Input, DurableStepOptions>
+  ): Promise<Json<Result>>;
+  /** Runs a closure as a step. A replay neither compares the values that it captures nor restores its changes. */
   step<Result>(
     name: string,
-    body: (step: StepContext) => Result | PromiseLike<Result>,
-    options?: DurableStepOptions,
+    body: (context: StepContext) => Result | PromiseLike<Result>,
+    options: DurableStepOptions & AnyInput,
+  ): Promise<Json<Result>>;
+  step<Input, Result>(
+    name: string,
+    body: StepBody<Input, Result>,
+    input: Input,
+    options: DurableStepOptions & AnyInput,
   ): Promise<Json<Result>>;
   /** Ends the attempt, and continues the function in another one after `duration`. */
   sleep(name: string, duration: Duration): Promise<void>;
@@ -89,14 +102,28 @@ export interface Flow {
   /** Guards a change to the function's calls. It is false in a run that has passed this point with the old code. */
   changed(name: string): Promise<boolean>;
   /**
-   * Calls `body` with `initial`, and then with each state that it returns, until it returns `done(result)`. Only
-   * the state survives an iteration: a replay skips the finished ones, and loses their changes to outer variables.
+   * Calls `body` with `initial`, and then with each state that it returns, until it returns `done(result)`. Every
+   * iteration also gets `input`. A replay compares `initial` and `input`, and skips the finished iterations.
    */
+  loop<State, Result, Input>(
+    name: string,
+    initial: State,
+    body: DeclaredLoop<State, Result, Input>,
+    ...rest: InputAnd<Input, InputOptions>
+  ): Promise<Json<Result>>;
+  /** Loops with a closure. A replay neither compares the values that it captures nor restores its changes. */
   loop<State, Result = never>(
     name: string,
     initial: State,
     body: (state: Json<State>) => Next<State, Result> | PromiseLike<Next<State, Result>>,
-    options?: InputOptions,
+    options: AnyInput,
+  ): Promise<Json<Result>>;
+  loop<State, Input, Result = never>(
+    name: string,
+    initial: State,
+    body: LoopBody<State, Result, Input>,
+    input: Input,
+    options: AnyInput,
   ): Promise<Json<Result>>;
   /** Return this from the body of a loop to end the loop. */
   done<Result = undefined>(result?: Result): Done<Result>;
@@ -129,11 +156,9 @@ export interface DurableStepOptions extends InputOptions {
   retryDelay?: Duration | undefined;
   /** Limits each try. It aborts the body's signal, and counts as an error with the name `StepTimeout`. */
   timeout?: Duration | undefined;
-  /** The item that the body works on. A replay compares its hash, to tell steps with one name apart. */
-  input?: unknown;
 }
 
-/** The argument of a step's body. */
+/** The second argument of a step's body. */
 export interface StepContext {
   /** The same in every attempt of this step. A step can run twice, so pass it to the service that you call. */
   idempotencyKey: string;
@@ -154,6 +179,10 @@ export class Done<Result> {
   }
 }
 
+type AnyInput = { anyInput: true };
+type InputAnd<Input, Options> = undefined extends Input
+  ? [input?: Input, options?: Options]
+  : [input: Input, options?: Options];
 type Next<State, Result> = State | Json<State> | Done<Result>;
 
 /** A durable function. Each attempt runs it from its start, so everything with an effect belongs in a step. */

@@ -25,7 +25,6 @@ import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
 import { Capture, type CaptureOptions } from '../worker/capture.js';
 import { invoke } from '../worker/invoke.js';
 import { Replay } from '../worker/durable/replay.js';
-import type { Warn } from '../worker/durable/warnings.js';
 import { Scope } from '../worker/scope.js';
 import { STOP_GRACE } from '../worker/timings.js';
 import type { Writes } from '../worker/durable/writes.js';
@@ -184,8 +183,8 @@ export async function runAssignment(
   options: Pick<RunOptions, 'signal' | 'middleware' | 'store' | keyof CaptureOptions>,
   /** Receives the journal writes of a durable function. */
   writes?: Writes,
-  /** Receives its warnings, instead of the logs. */
-  warn?: Warn,
+  /** Collects its refused calls. No step runs then. */
+  refusals?: Set<string>,
 ): Promise<{ report: Draft<AttemptReport>; saved: Uint8Array }> {
   const { signal, store = task.client && callsOf(task.client).blobs.store } = options;
   const blobs = new Blobs(store, 'client');
@@ -216,7 +215,7 @@ export async function runAssignment(
     isolated(substitute, () => capture.open());
     const context = new AttemptContext(tried);
     const scope = new Scope(capture, tried, () => {}, console.error);
-    const replay = writes && new Replay(task, scope, writes, blobs, warn);
+    const replay = writes && new Replay(task, scope, writes, blobs, refusals);
     const calls = () => callsOf(sharedClient());
     const invoked = invoke(task, context, scope, checkMiddleware(options.middleware), calls, blobs, replay);
     const ending = await Promise.race([invoked, late]);

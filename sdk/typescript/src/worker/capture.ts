@@ -9,6 +9,7 @@ import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptio
 import type { Worker as Thread } from 'node:worker_threads';
 import type { Attempt } from './attempt.js';
 import { MARKER, nextThreadMarker, type Children } from './children.js';
+import type { Rivals } from './durable/rivals.js';
 import { answered, type Leftovers, type Resource } from './leftovers.js';
 
 /** The other methods of the console, such as `table` and `trace`, call these. */
@@ -33,6 +34,8 @@ export interface Owner {
   readonly attempt: Attempt;
   readonly children: Children;
   readonly leftovers: Leftovers;
+  /** Present once a durable function has started. */
+  readonly rivals: Rivals | undefined;
   /** The number of tasks whose end the attempt is waiting for. */
   awaitedTasks: number;
   /** The error of the latest `process.exit` after the handler's end. It only keeps that call from returning. */
@@ -224,6 +227,7 @@ function hookProcess(): (() => void)[] {
 
 function hookLeftovers(): (() => void)[] {
   const init = (_id: number, type: string, _trigger: number, resource: Resource) => {
+    if (type === 'Timeout') containing()?.rivals?.addTimer(resource);
     if (type === 'Timeout' || type === 'Immediate') containing()?.leftovers.add('timer', resource);
     else if (type === 'FSREQCALLBACK' || type === 'FSREQPROMISE')
       containing()?.leftovers.add('file', resource);
@@ -244,6 +248,11 @@ function hookLeftovers(): (() => void)[] {
         throw error;
       });
     };
+  const race = (original: Method): Method =>
+    function (values: Iterable<unknown>) {
+      const result = original.call(this, values) as Promise<unknown>;
+      return containing()?.rivals?.addRace(result) ?? result;
+    };
   return [
     () => hook.disable(),
     listen('http.client.request.start', sent),
@@ -251,6 +260,8 @@ function hookLeftovers(): (() => void)[] {
     listen('undici:request:headers', ended),
     listen('undici:request:error', ended),
     wrap(Promise, 'all', all),
+    wrap(Promise, 'race', race),
+    wrap(Promise, 'any', race),
   ];
 }
 

@@ -8,6 +8,7 @@ import type { Attempt } from './attempt.js';
 import { shared, type Capture, type Owner } from './capture.js';
 import { Children } from './children.js';
 import { now } from './clock.js';
+import type { Rivals } from './durable/rivals.js';
 import { Leftovers } from './leftovers.js';
 import { describeThrown } from './thrown.js';
 import { KILL_GRACE, LEFTOVER_GRACE, STOP_GRACE } from './timings.js';
@@ -27,6 +28,7 @@ export class Scope implements Owner {
   exit: Error | undefined;
   awaitedTasks = 0;
   readonly leftovers = new Leftovers();
+  rivals: Rivals | undefined;
   #children: Children | undefined;
   /** The unsettled promises of `hold`. The references are weak, so that one that can never settle is found. */
   #held: Set<WeakRef<Promise<unknown>>> | undefined;

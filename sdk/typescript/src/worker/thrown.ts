@@ -30,7 +30,7 @@ export interface Thrown {
 }
 
 /** Never throws. */
-export function describeThrown(value: unknown, rules: RetryRules = {}, _type?: string): Thrown {
+export function describeThrown(value: unknown, rules: RetryRules = {}): Thrown {
   const { action, after, error } = tryTo(() => verdictOf(value, rules)) ?? { error: value };
   const own = isError(error) ? tryTo(() => String(error.message || error.name)) : undefined;
   const message = own ?? print(error) ?? 'the thrown value cannot be printed';

@@ -9,8 +9,7 @@ import { pages } from '../../pages.js';
 import type { Runnable } from '../../task.js';
 import { TaskService as service, message } from '../../wire/schema.js';
 import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../../wire/schema.js';
-import { CallSites } from '../../worker/durable/call-sites.js';
-import { UNKNOWN_SITE, type Warn } from '../../worker/durable/warnings.js';
+import { STARTED } from '../../worker/durable/entries.js';
 import { Writes, type Write } from '../../worker/durable/writes.js';
 import { nextToken, runAssignment, type RunOptions } from '../attempt.js';
 
@@ -38,15 +37,13 @@ const CHECK: Known<CheckOptions> = { tasks: '[order]', client: true, middleware:
 export interface Checked {
   /** The number of runs that were replayed. */
   runs: number;
-  /** The runs that would diverge, or that the new code cannot replay, for example because it refuses their input. */
+  /** Each refused call, and any other reason why a run would not continue, such as an input that no longer fits. */
   problems: { taskId: string; run: number; error: string }[];
-  /** Present if a worker would log a warning, for example about a call that now has another input. */
-  warnings?: { taskId: string; run: number; warning: string }[];
 }
 
 /**
- * Replays each unfinished durable run without running a step or changing anything. Prints the runs that would
- * diverge, the warnings and the number of runs, and sets the process's exit code to 1 if any would.
+ * Replays each unfinished durable run without running a step or changing anything. Prints the problems and the
+ * number of runs, and sets the process's exit code to 1 if there is a problem.
  */
 export async function check(options: CheckOptions): Promise<Checked> {
   checkOptions('check', options, CHECK);
@@ -58,33 +55,27 @@ export async function check(options: CheckOptions): Promise<Checked> {
   // A check changes nothing, not even the store.
   const store = own ? { get: (key: string) => own.get(key), put() {} } : null;
   const checked: Checked = { runs: 0, problems: [] };
+  let stopped = 0;
   // A type that is plain in the new code may have durable runs.
   for (const code of tasks) {
     for await (const [task, run] of unfinishedRuns(calls, code.type)) {
       const entries = await journalOf(calls, task.id, run.run);
       if (!entries) continue;
       checked.runs++;
-      const warnings = new Map<string, string>();
-      const error = await replay(
-        code,
-        assignmentOf(task, run, entries),
-        { middleware, store },
-        warnings.set.bind(warnings),
-      );
-      // This one says nothing about the new code, and would be repeated for every run.
-      warnings.delete(UNKNOWN_SITE);
-      for (const warning of warnings.values()) {
-        (checked.warnings ??= []).push({ taskId: task.id, run: run.run, warning });
-        print(`task ${task.id}, run ${run.run}: warning: ${warning}`);
+      const errorsOf = () => replay(code, assignmentOf(task, run, entries), { middleware, store });
+      let errors = await errorsOf();
+      // The first replay also refuses the steps of a module that it has only just imported.
+      if (errors.length > 0) errors = await errorsOf();
+      if (errors.length > 0) stopped++;
+      for (const error of errors) {
+        checked.problems.push({ taskId: task.id, run: run.run, error });
+        print(`task ${task.id}, run ${run.run}: ${error}`);
       }
-      if (error === undefined) continue;
-      checked.problems.push({ taskId: task.id, run: run.run, error });
-      print(`task ${task.id}, run ${run.run}: ${error}`);
     }
   }
   const { runs, problems } = checked;
   if (runs === 0 && !tasks.some((it) => it.durable)) throw new TypeError(noFunction);
-  print(`checked ${runs} unfinished ${runs === 1 ? 'run' : 'runs'}; ${problems.length} would not continue`);
+  print(`checked ${runs} unfinished ${runs === 1 ? 'run' : 'runs'}; ${stopped} would not continue`);
   if (problems.length > 0) process.exitCode = 1;
   return checked;
 }
@@ -122,13 +113,16 @@ async function journalOf(calls: Calls, taskId: string, run: number): Promise<Jou
   for await (const { name, kind, action, value, error, errorClass, childId, ...change } of changes) {
     if (action === 'ending') return undefined;
     if (action === 'forgotten') {
+      entries.delete(STARTED);
       for (const key of entries.keys()) if (key.startsWith(`${name}/`)) entries.delete(key);
     } else if (action === 'waiting' || SETTLED.includes(action)) {
       const state = action === 'waiting' ? 'pending' : action;
       const hasError = state === 'failed' || state === 'cancelled';
       const recorded = hasError ? Buffer.from(kind === 'child' ? `${childId}\n${error}` : error) : value;
       const earlier = entries.get(name);
-      const fingerprint = change.fingerprint || earlier?.fingerprint;
+      // History does not show that a later write has displaced the started step.
+      if (!earlier && kind !== 'change') entries.delete(STARTED);
+      const fingerprint = change.fingerprint || (name === STARTED ? 0 : earlier?.fingerprint);
       const childNumber = change.childNumber || earlier?.childNumber;
       entries.set(name, {
         name,
@@ -164,40 +158,36 @@ function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAss
   };
 }
 
-/** Replays up to the first new step or write. Returns the error that keeps the function from getting there. */
+/** Replays up to the first new step or write. Returns the errors that keep the function from getting there. */
 async function replay(
   code: Runnable,
   assignment: AttemptAssignment,
   options: Pick<RunOptions, 'middleware' | 'store'>,
-  warn: Warn,
-): Promise<string | undefined> {
-  const halt = () => Promise.reject(new Again(0));
+): Promise<string[]> {
+  const refusals = new Set<string>();
   let hasEnded = false;
   const durable: DurableRun<unknown, unknown> = async (input, flow) => {
-    const { step } = flow;
-    flow.step = (name, _, options) => step(name, halt, options && { ...options, timeout: undefined });
     try {
       return await code.durable!(input, flow);
     } finally {
       hasEnded = true;
     }
   };
-  if (code.durable) CallSites.share(code.durable, durable);
   // A child that a retry has reset is written again while later entries are still unread.
   const reset = new Set(
     assignment.journal?.entries.filter((it) => it.state === 'reset').map((it) => it.name),
   );
   const send = async ({ entries }: Write) =>
-    reset.has(entries?.[0]?.name ?? '') ? { waits: [], childNumber: 1 } : halt();
+    reset.has(entries?.[0]?.name ?? '') ? { waits: [], childNumber: 1 } : Promise.reject(new Again(0));
   const writes = Object.assign(new Writes(() => {}), { send });
   const { report } = await runAssignment(
     { ...code, durable: code.durable && durable },
     assignment,
     options,
     writes,
-    warn,
+    refusals,
   );
   // A function may fail by its own choice once it has read its whole journal.
   const isProblem = report.diverged || (report.outcome !== 'interrupted' && !hasEnded);
-  return isProblem ? report.error || 'middleware did not call the function' : undefined;
+  return [...refusals, ...(isProblem ? [report.error || 'middleware did not call the function'] : [])];
 }

@@ -13,7 +13,7 @@ import { TaskSpec, type JournalWritten } from '../../wire/schema.js';
 import { Diverged } from '../../worker/durable/halts.js';
 import { escapeName } from '../../worker/durable/names.js';
 import { Worker, writesOf } from '../../worker/worker.js';
-import { STARTED } from '../../worker/durable/entries.js';
+import { isAnnotation } from '../../worker/durable/entries.js';
 import type { Write } from '../../worker/durable/writes.js';
 import { isolated } from '../isolation.js';
 import { connected, startScheduler, type Scheduler } from '../scheduler.js';
@@ -209,15 +209,16 @@ class Trial {
   /** Rejecting with `Again` is a crash: the function runs no further code, and another attempt replays it. */
   async write(write: Write, send: (write: Write) => Promise<JournalWritten>): Promise<JournalWritten> {
     const { tasks, events, maxScenarios } = this.plan;
-    if (write.entries?.[0]?.name === STARTED) return send(write);
+    const entries = write.entries ?? [];
+    const record = entries.find((it) => !isAnnotation(it));
+    if (!record) return send(write);
     this.#count();
     for (const { type } of write.tasks?.map((it) => TaskSpec.decode(it)) ?? []) {
       if (!tasks.some((it) => it.type === type))
         this.#abort(`the task type ${type} is missing; pass it in \`tasks\``);
     }
     if (write.token !== this.#token) return send(write);
-    const entries = write.entries ?? [];
-    const { name: at = '', kind, afterMs } = entries[0]!;
+    const { name: at = '', kind, afterMs } = record;
     if (kind === 'step') this.#steps.push(at);
     const fault = at === this.fault.at && !this.#isInjected ? this.fault.fault : 'none';
     this.#isInjected ||= fault !== 'none';
@@ -237,7 +238,7 @@ class Trial {
     if (entries.some((it) => it.kind === 'child')) this.plan.skipsSleeps = false;
     if (kind === 'timer' && this.plan.skipsSleeps) {
       this.fault.skippedSleeps = true;
-      return send({ ...write, entries: [{ ...entries[0], afterMs: 0 }] });
+      return send({ ...write, entries: entries.with(-1, { ...record, afterMs: 0 }) });
     }
     // An event that is sent before its wait is recorded wins a race in every scenario.
     const awaited = entries

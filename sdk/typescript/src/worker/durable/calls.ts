@@ -4,9 +4,10 @@
 // garbage collector frees it.
 import type { Halts } from './halts.js';
 import type { Level, Reader } from './reader.js';
-import type { Warn } from './warnings.js';
+import { Rivals } from './rivals.js';
 
-const RACE_FRAME = /^ +at (Function|Promise)\.(race|any) \(<anonymous>\)/m;
+/** A frame of code that can settle a promise without the wait. */
+const RACE_FRAME = /^ +at ((Function|Promise)\.(race|any)|new Promise) \(<anonymous>\)/m;
 
 /** The promise of a call. It notices a missing `await`, which would otherwise hide a failure. */
 class Call<Result> extends Promise<Result> {
@@ -47,6 +48,7 @@ class Wait extends Call<unknown> {
 export class Calls {
   /** The full name of the step whose body is running. */
   runningStep: string | undefined;
+  readonly rivals = new Rivals(() => this.runningStep !== undefined);
   /** Whether a call is in progress. The body of a loop does not count. */
   #isBusy = false;
   #lastSettled: Call<unknown> | undefined;
@@ -54,14 +56,17 @@ export class Calls {
   readonly #waits = new Set<Wait>();
   readonly #reader: Reader;
   readonly #halts: Halts;
-  readonly #warn: Warn;
 
-  constructor(reader: Reader, halts: Halts, warn: Warn) {
-    [this.#reader, this.#halts, this.#warn] = [reader, halts, warn];
+  constructor(reader: Reader, halts: Halts) {
+    [this.#reader, this.#halts] = [reader, halts];
   }
 
   /** Makes a call that does `work`. */
   make<Result>(work: () => Promise<unknown>, Type = Call<unknown>): Promise<Result> {
+    return this.rivals.watch(() => this.#make(work, Type)) as Promise<Result>;
+  }
+
+  #make(work: () => Promise<unknown>, Type: typeof Call<unknown>): Promise<unknown> {
     const perform = async () => {
       this.begin();
       return await work();
@@ -77,17 +82,23 @@ export class Calls {
       perform().then(settle(resolve), settle(reject));
     });
     if (call instanceof Wait) this.#waits.add(call);
-    return call as Promise<Result>;
+    return call;
   }
 
   /** Makes a call whose `work` can suspend the run. */
-  makeWait<Result>(work: () => Promise<unknown>): Promise<Result> {
-    return this.make(work, Wait);
+  makeWait<Result>(name: string, work: () => Promise<unknown>): Promise<Result> {
+    const deferred = async () => {
+      // This lets the function use the promise first. A call beside a loop then overlaps it, and is not in its body.
+      await Promise.resolve();
+      this.#halts.checkOpen();
+      this.#checkNotRaced(name);
+      return await work();
+    };
+    return this.make(deferred, Wait);
   }
 
   /** Starts a call, or the end of an iteration that has this level. */
   begin(level = this.#reader.level): void {
-    this.warnIfSuspended();
     this.#halts.checkOpen();
     if (!this.isIdleAt(level)) {
       const other = this.runningStep === undefined ? 'another call' : `the step \`${this.runningStep}\``;
@@ -113,22 +124,18 @@ export class Calls {
   /** Halts until no entry is pending at or below this name. */
   suspend(name: string): unknown {
     this.#reader.checkAllRead(`reached the wait \`${name}\``);
-    // A recorded wait suspends before the function has got its promise.
-    void Promise.resolve().then(() => {
-      if ([...this.#waits].some((it) => RACE_FRAME.test(String(it.firstUse?.stack)))) this.warnIfSuspended();
-      this.#waits.clear();
-    });
+    this.#checkNotRaced(name);
+    this.#waits.clear();
     return this.#halts.interrupt(`the run is waiting for \`${name}\``, { awaits: [name] });
   }
 
-  /** Call this when the function proceeds. After a suspension, only a race against the wait can cause that. */
-  warnIfSuspended(): void {
-    const name = this.#halts.ending?.awaits?.[0];
-    if (name === undefined) return;
-    this.#warn(
-      `race ${name.replace(/^.*\/|#\d+$/g, '')}`,
-      `a timeout or Promise.race around the wait \`${name}\` has no effect, because a wait ends the attempt; ` +
-        'pass `timeout` to flow.event or flow.first instead',
+  #checkNotRaced(name: string): void {
+    // Formatting a stack is too slow for each wait of a long replay.
+    const isInside = (it: Wait) => !this.#reader.isReplaying && RACE_FRAME.test(String(it.firstUse?.stack));
+    if (!this.rivals.isAnyPending && ![...this.#waits].some(isInside)) return;
+    this.#halts.refuse(
+      `a timer, Promise.race or new Promise around \`${name}\` would have no effect, because a wait ends the ` +
+        'attempt; await the call directly, and use flow.event(name, { timeout }) or flow.first(name, { tasks, timeout })',
     );
   }
 }

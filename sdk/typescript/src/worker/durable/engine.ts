@@ -4,7 +4,6 @@ import type { Scope } from '../scope.js';
 import type { Calls } from './calls.js';
 import type { Halts } from './halts.js';
 import type { Reader } from './reader.js';
-import type { Warn } from './warnings.js';
 import type { Writer } from './writer.js';
 
 export interface Engine {
@@ -14,5 +13,6 @@ export interface Engine {
   readonly halts: Halts;
   readonly reader: Reader;
   readonly writer: Writer;
-  readonly warn: Warn;
+  /** The number of bodies that were declared before the attempt began. */
+  readonly declaredBefore: number;
 }

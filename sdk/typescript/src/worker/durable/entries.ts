@@ -5,6 +5,7 @@ import { pathText } from '../../paths.js';
 import { valueOf } from '../../results.js';
 import type { Runnable } from '../../task.js';
 import type { Place } from '../../values.js';
+import type { Draft } from '../../wire/message.js';
 import type { JournalEntry } from '../../wire/schema.js';
 
 export const NOTHING = Buffer.alloc(0);
@@ -23,6 +24,11 @@ export function read({ name, state, value, errorClass: stored }: Entry): unknown
 /** Names the value of a call in an error. */
 export function placeOf({ type }: Runnable, root: 'steps' | 'loops', name: string): Place {
   return { type, name: pathText(root, [name]) };
+}
+
+/** Whether an entry only annotates the journal, as that of a guard does. No replay has to read it. */
+export function isAnnotation({ kind, name = '' }: Draft<JournalEntry>): boolean {
+  return kind === 'change' && !/#released(#\d+)?$/.test(name);
 }
 
 /** The entry that names the step which has been given its idempotency key, but has not succeeded. */

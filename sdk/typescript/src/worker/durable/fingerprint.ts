@@ -4,6 +4,8 @@ import { createHash, type Hash } from 'node:crypto';
 import { types } from 'node:util';
 
 const TYPE_UNIT = 2 ** 32;
+/** A step or a loop has this in place of a type. Release 0.4.0 stored 0 there. */
+const BODY_TYPE = 0xffff;
 
 /** The fingerprint of the bytes that `encode` returns, or 0 if it returns none or throws. */
 export function ofEncoded(encode: () => Uint8Array | string | undefined): number {
@@ -19,22 +21,21 @@ export function ofTask(type: string, payload: () => Uint8Array | undefined): num
   return leading(createHash('sha256').update(type), 2) * TYPE_UNIT + ofEncoded(payload);
 }
 
-/**
- * Ignores the order of an object's keys, and also covers the values that JSON would empty or refuse. It is 0 if an
- * object shows none of its state, as with private fields, because all such inputs would seem to be equal.
- */
-export function ofStepInput(input: unknown): number {
-  return input === undefined ? 0 : ofEncoded(() => JSON.stringify(input, canonical));
+/** For the text of the input of a step or a loop. The prefix keeps it apart from every hash of release 0.4.0. */
+export function ofBody(text: string): number {
+  return BODY_TYPE * TYPE_UNIT + leading(createHash('sha256').update(`=${text}`), 4);
+}
+
+/** The hash that release 0.4.0 recorded for a step with this value in its option `input`, or 0. */
+export function earlierOfStep(input: unknown): number {
+  return ofEncoded(() => JSON.stringify(input, canonical));
 }
 
 function canonical(_: string, value: unknown): unknown {
-  if (typeof value === 'bigint' || types.isRegExp(value)) return String(value);
+  if (typeof value === 'bigint') return String(value);
   if (types.isSet(value) || types.isMap(value)) return [...value];
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
-  const fields = Object.entries(value);
-  if (fields.length === 0 && (value.constructor ?? Object).name !== 'Object')
-    throw new TypeError('the object has no visible fields');
-  return Object.fromEntries(fields.sort(([a], [b]) => (a < b ? -1 : 1)));
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
 /** Hashes the items of a map twice: for its fingerprint, and for its value, which is all that a journal of 0.3.0 has. */
@@ -65,12 +66,13 @@ export class MapHash {
   }
 }
 
-/** How a call differs from its entry. */
-export function difference(call: number, recorded: number): 'type' | 'input' | undefined {
-  if (call % TYPE_UNIT === 0) return undefined;
+/** Whether a call may take an entry. Only a step or a loop has `earlier`, which computes its hash of 0.4.0. */
+export function matches(call: number, recorded = 0, earlier?: () => number): boolean {
   const [type, input] = [Math.floor(recorded / TYPE_UNIT), recorded % TYPE_UNIT];
-  if (type !== 0 && type !== Math.floor(call / TYPE_UNIT)) return 'type';
-  return input !== 0 && input !== call % TYPE_UNIT ? 'input' : undefined;
+  if (call === recorded || call % TYPE_UNIT === 0 || input === 0) return true;
+  if (!earlier) return type === 0 && input === call % TYPE_UNIT;
+  const hash = earlier();
+  return hash === 0 ? type !== BODY_TYPE : hash === input;
 }
 
 function leading(hash: Hash, bytes: number): number {

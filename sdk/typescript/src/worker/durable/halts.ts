@@ -21,7 +21,12 @@ export class Halts {
   readonly #scope: Scope;
   readonly #onHalt: (error: unknown) => void;
 
-  constructor(scope: Scope, onHalt: (error: unknown) => void) {
+  constructor(
+    scope: Scope,
+    onHalt: (error: unknown) => void,
+    /** Present if `check` replays the run. It collects the refusals, and no step runs. */
+    readonly refusals?: Set<string>,
+  ) {
     this.#scope = scope;
     this.#onHalt = onHalt;
   }
@@ -31,9 +36,19 @@ export class Halts {
     if (this.isClosed || attempt.signal.aborted) throw this.halt(failure ?? attempt.signal.reason);
   }
 
-  checkBody(name: string, body: unknown): void {
-    if (typeof body === 'function') return;
-    throw this.fail(`the body of \`${name}\` is not a function; pass () => work() instead of work()`);
+  /** Throws a divergence for a call that a deploy must repair. It returns only in `check`, to find the next one. */
+  refuse(reason: string): void {
+    if (!this.refusals) throw this.#diverged(reason);
+    this.refusals.add(`DIVERGED: ${reason}`);
+  }
+
+  /** Refuses the call if `check` throws. */
+  orRefuse<Result>(check: () => Result): Result | undefined {
+    try {
+      return check();
+    } catch (error) {
+      return void this.refuse(describeThrown(error).message);
+    }
   }
 
   /** Halts if the function has passed a value that `convert` refuses. */
@@ -41,11 +56,11 @@ export class Halts {
     try {
       return convert();
     } catch (error) {
-      throw this.refuse(error);
+      throw this.failWith(error);
     }
   }
 
-  refuse(error: unknown): unknown {
+  failWith(error: unknown): unknown {
     const { message, errorClass, stack } = describeThrown(error);
     return this.halt(error, { output: NOTHING, error: message, errorClass, stack, isFinal: true });
   }
@@ -56,7 +71,11 @@ export class Halts {
   }
 
   diverge(how: string, advice = CODE_ADVICE): unknown {
-    const error = `DIVERGED: the code ${how}; ${advice}`;
+    return this.#diverged(`the code ${how}; ${advice}`);
+  }
+
+  #diverged(reason: string): unknown {
+    const error = `DIVERGED: ${reason}`;
     return this.halt(new Diverged(error), { output: NOTHING, error, isFinal: false, diverged: true });
   }
 

@@ -1,52 +1,44 @@
 // Replays a loop, whose journal keeps only the current iteration.
-import { Done } from '../../durable/index.js';
+import { Done, type DurableFlow } from '../../durable/index.js';
 import { valueOf } from '../../results.js';
 import { encode, mayChange, serialize, type Place } from '../../values.js';
+import { accept } from './bodies.js';
 import type { Engine } from './engine.js';
 import { placeOf, read } from './entries.js';
 import { ofEncoded } from './fingerprint.js';
 import type { Halts } from './halts.js';
-import { optionsOf } from './options.js';
 import { Level } from './reader.js';
 import type { Tasks } from './tasks.js';
 
-type Loop = { given: string; initial: unknown; body: (state: never) => unknown; options: unknown };
-
 export async function loop(
-  { task, calls, halts, reader, writer, warn }: Engine,
+  engine: Engine,
   tasks: Tasks,
-  { given, initial, body, options }: Loop,
+  flow: DurableFlow,
+  [given, initial, ...others]: [string, ...unknown[]],
 ): Promise<unknown> {
-  const call = reader.name(given, 'loop');
-  const name = call.full;
+  const { task, calls, halts, reader, writer } = engine;
+  const name = reader.name(given);
   const place = placeOf(task, 'loops', given);
-  const { anyInput } = optionsOf(call, options, warn);
-  const input = anyInput ? 0 : ofEncoded(() => serialize(initial, place));
+  const call = accept(engine, { kind: 'loop', name, given: others, initial });
+  const earlier = () => ofEncoded(() => serialize(initial, place));
   const recorded = reader.take(name, 'loop');
-  const below = recorded ? [] : reader.unreadBelow(name);
-  if (!anyInput) reader.checkUncompared(call, body, Boolean(recorded) || below.length > 0);
-  if (recorded) {
-    reader.compare(call, input, recorded);
-    return read(recorded);
-  }
-  halts.checkBody(name, body);
-  reader.checkChanges(call, body);
-  const start = below.find((it) => /\/\d+$/.test(it));
+  const start = recorded ? undefined : reader.unreadBelow(name).find((it) => /\/\d+$/.test(it));
   const resumed = start === undefined ? undefined : reader.take(start, 'loop');
-  if (resumed) reader.compare(call, input, resumed);
+  reader.compare(recorded ?? resumed, call.fingerprint, earlier);
+  if (recorded) return read(recorded);
   // The later entries still descend from the recorded initial state.
-  const fingerprint = resumed ? (resumed.fingerprint ?? 0) : input;
-  let state = resumed ? valueOf(resumed.value) : copyOf(halts, initial, place, reader.isReplaying);
+  const fingerprint = (resumed ?? call).fingerprint ?? 0;
+  let state = resumed
+    ? valueOf(resumed.value)
+    : copyOf(halts, initial, place, reader.isBehind, !call.fingerprint);
   const outer = reader.level;
-  // A call that is made right beside this one must overlap it, instead of becoming part of its body.
-  await Promise.resolve();
   for (let number = start ? Number(start.slice(name.length + 1)) : 1; ; number++) {
     halts.checkOpen();
     const level = new Level(`${name}/${number}/`, outer);
     calls.enter(level);
     let next: unknown;
     try {
-      next = await body(state as never);
+      next = await call.body(state, flow, call.input);
     } catch (error) {
       // A replay runs this iteration again, so it sees the same guards.
       for (const [guard, answer] of level.guards) outer.guards.set(guard, answer);
@@ -54,6 +46,7 @@ export async function loop(
     } finally {
       calls.begin(level);
       reader.level = outer;
+      call.checkUnchanged();
     }
     tasks.endIteration(name);
     const [entry, result] = next instanceof Done ? [name, next.result] : [`${name}/${number + 1}`, next];
@@ -65,16 +58,16 @@ export async function loop(
 }
 
 /**
- * The body's parameter has the type `Json<State>`, and the body may change it although `initial` is a constant
- * that all runs share. A state that cannot be encoded is passed as it is, because it is never recorded. An inexact
- * one is refused, unless the journal shows that the loop has already begun with it.
+ * The body may change its state, although `initial` can be a constant that all runs share. A state that JSON cannot
+ * hold is still accepted, because it is never recorded. An inexact one is refused, unless the journal shows that
+ * the loop has already begun with it.
  */
-function copyOf(halts: Halts, initial: unknown, place: Place, hasBegun: boolean): unknown {
+function copyOf(halts: Halts, initial: unknown, place: Place, hasBegun: boolean, isExempt: boolean): unknown {
   let json: Buffer;
   try {
     json = serialize(initial, place);
   } catch {
-    return initial;
+    return isExempt ? initial : structuredClone(initial);
   }
   if (!hasBegun && mayChange(initial)) halts.orFail(() => encode(initial, place));
   return valueOf(json);

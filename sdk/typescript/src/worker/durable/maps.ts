@@ -1,5 +1,5 @@
 // Replays a `map`.
-import { ChildTask, type ChildOptions, type ChildType } from '../../durable/child.js';
+import type { ChildOptions, ChildType } from '../../durable/child.js';
 import { nextTurn } from '../../timers.js';
 import { now } from '../clock.js';
 import type { Engine } from './engine.js';
@@ -22,9 +22,9 @@ export async function map(
   tasks: Tasks,
   { given, type, list, options }: Items,
 ): Promise<unknown[]> {
-  const name = reader.name(given, 'map').full;
+  const name = reader.name(given);
   const recorded = reader.take(name, 'map');
-  if (!recorded) reader.checkAllRead(`reached the new map \`${name}\``);
+  if (!recorded) reader.checkIsNext('map', name);
   if (!Array.isArray(list)) throw halts.fail(`the inputs of \`${name}\` are not an array; use Array.from`);
   if (list.length > MAP_ITEMS_MAX) {
     const advice = 'give each child several items, or use a loop';
@@ -33,7 +33,7 @@ export async function map(
     );
   }
   reader.checkLength(`${name}/${Math.max(0, list.length - 1)}`);
-  const task = halts.orFail(() => new ChildTask(name, type, options));
+  const task = tasks.taskOf(name, type, options);
   const hash = new MapHash(task.type);
   const items = await paced(halts, [...list], (input, at) => {
     const payload = halts.orFail(() => task.payload(`${name}/${at}`, input, writer.blobs));
@@ -45,14 +45,15 @@ export async function map(
     throw halts.diverge(`reached the map \`${name}\` with other inputs or another task type than before`);
   const missing = items.filter(({ entry }) => !entry);
   if (!recorded || missing.length > 0) {
-    reader.checkAllRead(`reached a new child of the map \`${name}\``);
+    reader.checkAllRead(`reached a new child of the map \`${name}\``, 'child');
     writer.checkMayStart(name);
     const entries = await paced(halts, missing, async ({ name, input, payload }): Promise<Entry> => {
-      await task.check(name, input, payload).catch((error: unknown) => Promise.reject(halts.refuse(error)));
+      await task.check(name, input, payload).catch((error: unknown) => Promise.reject(halts.failWith(error)));
       return { name, kind: 'child', state: 'pending', value: payload };
     });
     if (!recorded) entries.unshift({ name, kind: 'map', state: 'succeeded', value, fingerprint });
     const spec = halts.orFail(() => task.spec());
+    if (writer.isHolding) await writer.commit({ entries: entries.splice(0, 1) });
     for (const batch of batchesOf(entries, spec.length)) {
       await writer.commit({ entries: batch, tasks: missing.length > 0 ? [spec] : [] });
     }

@@ -1,64 +1,49 @@
-// Reads the options of `step` and `loop`. A refusal would fail and compensate the run, so an option that cannot
-// be used gets a warning.
+// Reads the options of `step` and `loop`, and refuses any that would have no effect.
 import { inspect } from 'node:util';
-import { millis, type Duration } from '../../times.js';
-import { tryTo } from '../thrown.js';
-import type { Named } from './reader.js';
-import type { Warn } from './warnings.js';
+import type { InputOptions } from '../../durable/child.js';
+import type { DurableStepOptions } from '../../durable/index.js';
+import { checkOptions, type Known } from '../../options.js';
+import { millis, optional } from '../../times.js';
+import type { Halts } from './halts.js';
 
 /** Durations are in milliseconds. */
-export interface Options {
-  retries?: number;
-  retryDelay?: number;
-  timeout?: number;
-  input?: unknown;
-  anyInput?: boolean;
+export interface Options extends InputOptions {
+  retries?: number | undefined;
+  retryDelay?: number | undefined;
+  timeout?: number | undefined;
 }
 
-/** `parse` returns `undefined` for a value that is not as `expected`. */
-type Parsers = Record<string, { expected: string; parse(value: unknown): unknown }>;
-
-const duration = (min: number) => ({
-  expected: `a duration of at least ${min} ms, such as "30s"`,
-  parse(value: unknown) {
-    const ms = tryTo(() => millis(value as Duration)) ?? NaN;
-    return ms >= min ? ms : undefined;
-  },
-});
-const LOOP: Parsers = {
-  anyInput: { expected: 'true or false', parse: (it) => (typeof it === 'boolean' ? it : undefined) },
-};
-const STEP: Parsers = {
-  retries: {
-    expected: 'an integer of at least 0',
-    parse: (it) => (typeof it === 'number' && it >= 0 && it === Math.floor(it) ? it : undefined),
-  },
-  retryDelay: duration(0),
-  timeout: duration(1),
-  input: { expected: 'any value', parse: (it) => it },
-  ...LOOP,
+const KNOWN: { step: Known<DurableStepOptions>; loop: Known<InputOptions> } = {
+  step: { retries: true, retryDelay: true, timeout: true, anyInput: true },
+  loop: { anyInput: true },
 };
 
-export function optionsOf({ kind, own }: Named, given: unknown, warn: Warn): Options {
+export function optionsOf(halts: Halts, kind: keyof typeof KNOWN, name: string, given: unknown): Options {
   if (given === undefined || given === null) return {};
-  const ignore = (what: string, advice: string) =>
-    warn(`${what} ${kind} ${own}`, `the ${kind} \`${own}\` ignores ${what}; ${advice}`);
-  const parsers = kind === 'step' ? STEP : LOOP;
-  const known = () => Object.keys(parsers).join(', ');
-  if (typeof given !== 'object' || Array.isArray(given)) {
-    ignore('its last argument', `expected an object with the options ${known()}`);
-    return {};
-  }
-  const options: Options & Record<string, unknown> = {};
-  for (const [name, value] of Object.entries(given)) {
-    if (value === undefined) continue;
-    const parser = Object.hasOwn(parsers, name) ? parsers[name] : undefined;
-    const parsed = parser?.parse(value);
-    if (parsed !== undefined) options[name] = parsed;
-    else if (parser) ignore(`the option ${name}`, `expected ${parser.expected}, got ${inspect(value)}`);
-    else ignore(`the unknown option ${name}`, `expected one of ${known()}`);
-  }
-  if (options.retryDelay !== undefined && options.retries === undefined)
-    ignore('the option retryDelay', 'pass retries with it');
-  return options;
+  const call = `the ${kind} \`${name}\``;
+  const parse = (): Options => {
+    if (kind === 'step' && (given as { input?: unknown }).input !== undefined)
+      throw new TypeError(`${call}: input is not an option; call flow.step(name, body, input, options)`);
+    checkOptions(call, given, KNOWN[kind]);
+    const options: DurableStepOptions = given;
+    const { retries, anyInput = false } = options;
+    const [retryDelay, timeout] = [optional(millis, options.retryDelay), optional(millis, options.timeout)];
+    const expect = (isValid: boolean, option: keyof Options, expected: string) => {
+      if (isValid || options[option] === undefined) return;
+      throw new TypeError(`${call}: ${option} must be ${expected}, got ${inspect(options[option])}`);
+    };
+    expect(retries! >= 0 && retries === Math.floor(retries!), 'retries', 'an integer of at least 0');
+    expect(retryDelay! >= 0 && retries !== undefined, 'retryDelay', 'a duration that comes with retries');
+    expect(timeout! >= 1, 'timeout', 'a duration of at least 1 ms');
+    expect(typeof anyInput === 'boolean', 'anyInput', 'true or false');
+    return { retries, retryDelay, timeout, anyInput };
+  };
+  return halts.orRefuse(parse) ?? {};
+}
+
+/** Whether an input has only the keys of options. A step's old option `input` counts beside another one. */
+export function looksLikeOptions(kind: keyof typeof KNOWN, input: unknown): boolean {
+  if (typeof input !== 'object' || input === null || Symbol.iterator in input) return false;
+  const keys = Object.keys(input).filter((key) => key !== 'input');
+  return keys.length > 0 && keys.every((key) => Object.hasOwn(KNOWN[kind], key));
 }

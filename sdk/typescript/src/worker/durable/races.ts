@@ -5,7 +5,6 @@ import { checkOptions, type Known } from '../../options.js';
 import { millis, optional } from '../../times.js';
 import type { Engine } from './engine.js';
 import { read, type Entry } from './entries.js';
-import type { Named } from './reader.js';
 import type { Child, Tasks } from './tasks.js';
 import { newWait } from './waits.js';
 
@@ -23,13 +22,12 @@ const RACE: Known<AnyRace> = {
 
 export async function first(engine: Engine, tasks: Tasks, given: string, race: AnyRace): Promise<unknown> {
   const { calls, halts, reader } = engine;
-  const call = reader.name(given, 'first');
-  const name = call.full;
+  const name = reader.name(given);
   const recorded = reader.take(name, 'first');
-  if (!recorded) reader.checkAllRead(`reached the new race \`${name}\``);
+  if (!recorded) reader.checkAllRead(`reached the new race \`${name}\``, 'first');
   const entrants = entrantsOf(engine, tasks, name, race);
   const [decision, ...entries] = recorded
-    ? [recorded, ...readEntrants(engine, tasks, call, entrants)]
+    ? [recorded, ...readEntrants(engine, tasks, name, entrants)]
     : await writeRace(engine, tasks, name, entrants, race);
   for (const [at, { child }] of entrants.entries()) if (child) tasks.add(entries[at]!, child.task.type);
   if (decision.state === 'pending') throw calls.suspend(name);
@@ -45,7 +43,7 @@ export async function first(engine: Engine, tasks: Tasks, given: string, race: A
 
 /** Checks the argument of `first`. The events come before the children. */
 function entrantsOf({ halts, reader }: Engine, tasks: Tasks, name: string, race: AnyRace): Entrant[] {
-  halts.orFail(() => checkOptions('first', race, RACE));
+  halts.orRefuse(() => checkOptions(`the race \`${name}\``, race, RACE));
   const named = (key: string) => ({ key, name: reader.checkLength(`${name}/${reader.escaped(key)}`) });
   const entrants: Entrant[] = Array.from(race?.events ?? [], named);
   for (const [key, candidate] of Object.entries<Candidate>(race?.tasks ?? {})) {
@@ -65,16 +63,16 @@ function entrantsOf({ halts, reader }: Engine, tasks: Tasks, name: string, race:
   return entrants;
 }
 
-function readEntrants({ halts, reader }: Engine, tasks: Tasks, call: Named, entrants: Entrant[]): Entry[] {
+function readEntrants({ halts, reader }: Engine, tasks: Tasks, race: string, entrants: Entrant[]): Entry[] {
   const entries = entrants.map(({ key, name, child }) => {
     const entry = reader.take(name, child ? 'child' : 'event');
-    if (!entry) throw halts.diverge(`reached the race \`${call.full}\` with the new candidate \`${key}\``);
-    if (child) tasks.compare(call, child, entry);
+    if (!entry) throw halts.diverge(`reached the race \`${race}\` with the new candidate \`${key}\``);
+    if (child) tasks.compare(child, entry);
     return entry;
   });
-  const [removed] = reader.unreadBelow(call.full);
+  const [removed] = reader.unreadBelow(race);
   if (removed)
-    throw halts.diverge(`reached the race \`${call.full}\` without its recorded candidate \`${removed}\``);
+    throw halts.diverge(`reached the race \`${race}\` without its recorded candidate \`${removed}\``);
   return entries;
 }
 

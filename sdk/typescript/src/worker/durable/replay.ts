@@ -2,6 +2,8 @@
 // This file runs the function and gives it its `flow`. The other files in this folder implement the calls.
 import { randomUUID } from 'node:crypto';
 import type { Blobs } from '../../blobs/blobs.js';
+import type { ChildOptions, ChildType } from '../../durable/child.js';
+import { declarations } from '../../durable/declared.js';
 import { Done, type DurableFlow, type DurableRun } from '../../durable/index.js';
 import type { Context, Runnable } from '../../task.js';
 import { millis } from '../../times.js';
@@ -16,8 +18,7 @@ import { first } from './races.js';
 import { Reader } from './reader.js';
 import { step } from './steps.js';
 import { Tasks } from './tasks.js';
-import { timeoutOf, wait } from './waits.js';
-import { logWarnings } from './warnings.js';
+import { event, wait } from './waits.js';
 import { Writer } from './writer.js';
 import type { Scope } from '../scope.js';
 import { describeThrown } from '../thrown.js';
@@ -29,15 +30,18 @@ export class Replay {
   #outcome: Promise<unknown> | undefined;
   #reject: ((error: unknown) => void) | undefined;
 
-  constructor(task: Runnable, scope: Scope, writes: Writes, blobs: Blobs, warn = logWarnings(scope)) {
+  /** With `refusals`, the replay runs no step, and continues past the calls that it refuses. */
+  constructor(task: Runnable, scope: Scope, writes: Writes, blobs: Blobs, refusals?: Set<string>) {
     const { assignment, signal, token } = scope.attempt;
-    const halts = new Halts(scope, (error) => {
+    const onHalt = (error: unknown) => {
       this.#reject?.(error);
       this.close();
-    });
-    const reader = new Reader(assignment.journal?.entries ?? [], halts, warn, task.durable);
+    };
+    const halts = new Halts(scope, onHalt, refusals);
+    const reader = new Reader(assignment.journal?.entries ?? [], halts);
     const writer = new Writer(scope.attempt, writes, reader, halts, blobs);
-    this.#engine = { task, scope, calls: new Calls(reader, halts, warn), halts, reader, writer, warn };
+    const calls = new Calls(reader, halts);
+    this.#engine = { task, scope, calls, halts, reader, writer, declaredBefore: declarations.count };
     this.#writes = writes;
     // The answer may never come. If the function's own code is running instead, its next call halts.
     signal.addEventListener('abort', () => writes.has(token) && halts.halt(scope.failure ?? signal.reason));
@@ -60,6 +64,9 @@ export class Replay {
   async run(run: DurableRun<unknown, unknown>, input: unknown, context: Context): Promise<unknown> {
     const { scope, calls, halts, reader } = this.#engine;
     const top = reader.level;
+    // By then, middleware has set up its own race or timer around the whole attempt.
+    await Promise.resolve();
+    scope.rivals = calls.rivals;
     try {
       const result = await run(input, flowOf(this.#engine, context));
       halts.checkOpen();
@@ -82,7 +89,6 @@ export class Replay {
       reader.checkAllRead(failed);
       throw error;
     } finally {
-      calls.warnIfSuspended();
       this.close();
     }
   }
@@ -97,31 +103,47 @@ export class Replay {
 }
 
 function flowOf(engine: Engine, context: Context): DurableFlow {
-  const { calls, reader } = engine;
+  const { calls, halts, reader } = engine;
   const tasks = new Tasks(engine);
-  const sample = (name: string, body: () => unknown) => step(engine, name, body, { anyInput: true });
-  return {
+  /** Makes a call that takes at most `count` arguments. Any further one would be an option without an effect. */
+  const method =
+    (name: string, count: number, work: (...given: any[]) => Promise<unknown>, isWait = false) =>
+    (...given: any[]): Promise<any> => {
+      const checked = () => {
+        if (given.findLastIndex((it) => it !== undefined) >= count)
+          halts.refuse(
+            `flow.${name} got ${given.length} arguments, but takes only ${count}; remove the others`,
+          );
+        return work(...given);
+      };
+      return isWait ? calls.makeWait(given[0]?.name ?? given[0], checked) : calls.make(checked);
+    };
+  const waiting: typeof method = (name, count, work) => method(name, count, work, true);
+  const sample = (name: string, body: () => unknown) => step(engine, name, [body, { anyInput: true }]);
+  const start = (name: string, type: ChildType, input: unknown, options?: ChildOptions) =>
+    tasks.start(name, { type, input, options });
+  const flow: DurableFlow = {
     context,
     get isReplaying() {
       return reader.isReplaying;
     },
-    step: (name, body, options) => calls.make(() => step(engine, name, body, options)),
-    now: (name = 'now') => calls.make(async () => new Date((await sample(name, () => Date.now())) as number)),
-    uuid: (name = 'uuid') => calls.make(() => sample(name, () => randomUUID())),
-    sleep: (name, duration) => calls.makeWait(() => wait(engine, name, 'timer', () => millis(duration))),
-    event: (name, options) => calls.makeWait(() => wait(engine, name, 'event', () => timeoutOf(options))),
-    call: (name, type, input, options) =>
-      calls.makeWait(async () => tasks.join(await tasks.start(name, { type, input, options }))),
-    start: (name, type, input, options) => calls.make(() => tasks.start(name, { type, input, options })),
-    join: (handle) => calls.makeWait(async () => tasks.join(handle)),
-    map: (given, type, list, options) =>
-      calls.makeWait(() => map(engine, tasks, { given, type, list, options })),
-    first: (name, race) => calls.makeWait(() => first(engine, tasks, name, race as never)),
-    undo: (name, type, input, options) => calls.make(() => tasks.undo(name, { type, input, options })),
-    release: (name) => calls.make(() => release(engine, name)),
-    changed: (name) => calls.make(() => changed(engine, name)),
-    loop: (given, initial, body, options) =>
-      calls.makeWait(() => loop(engine, tasks, { given, initial, body, options })),
+    step: method('step', 4, (name, ...others) => step(engine, name, others)),
+    now: method('now', 1, async (name = 'now') => new Date((await sample(name, () => Date.now())) as number)),
+    uuid: method('uuid', 1, (name = 'uuid') => sample(name, () => randomUUID())),
+    sleep: waiting('sleep', 2, (name, duration) => wait(engine, name, 'timer', () => millis(duration))),
+    event: waiting('event', 2, (name, options) => event(engine, name, options)),
+    call: waiting('call', 4, async (...given: Parameters<typeof start>) => tasks.join(await start(...given))),
+    start: method('start', 4, start),
+    join: waiting('join', 1, async (handle) => tasks.join(handle)),
+    map: waiting('map', 4, (given, type, list, options) =>
+      map(engine, tasks, { given, type, list, options }),
+    ),
+    first: waiting('first', 2, (name, race) => first(engine, tasks, name, race)),
+    undo: method('undo', 4, (name, type, input, options) => tasks.undo(name, { type, input, options })),
+    release: method('release', 1, (name) => release(engine, name)),
+    changed: method('changed', 1, (name) => changed(engine, name)),
+    loop: waiting('loop', 5, (name, ...others) => loop(engine, tasks, flow, [name, ...others])),
     done: (result) => new Done(result!),
   };
+  return flow;
 }

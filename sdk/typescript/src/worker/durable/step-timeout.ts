@@ -3,7 +3,6 @@ import { Stopped } from '../../task.js';
 import { sleep } from '../../timers.js';
 import { now } from '../clock.js';
 import type { Engine } from './engine.js';
-import type { Named } from './reader.js';
 
 /** Node's timers reach no further than 24 days. */
 const TIMER_MAX = 2 ** 31 - 1;
@@ -18,7 +17,7 @@ export class StepTimeout extends Error {
  */
 export async function withTimeout(
   { scope }: Engine,
-  { full }: Named,
+  name: string,
   timeout: number,
   stop: AbortController,
   body: () => Promise<unknown>,
@@ -35,7 +34,7 @@ export async function withTimeout(
       await sleep(Math.min(due - now(), TIMER_MAX), undefined, { signal: wake.signal }).catch(() => {});
     if (now() < due || signal.aborted) return await result;
     await scope.stopStep({ abort: () => stop.abort(new Stopped('timed out')) });
-    throw new StepTimeout(`the step \`${full}\` timed out after ${timeout} ms`);
+    throw new StepTimeout(`the step \`${name}\` timed out after ${timeout} ms`);
   } finally {
     signal.removeEventListener('abort', forward);
   }

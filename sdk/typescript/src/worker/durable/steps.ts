@@ -1,15 +1,14 @@
 // Replays a step, and the timers between its tries.
-import type { StepContext } from '../../durable/index.js';
 import { stepErrorText } from '../../error-class.js';
 import { Stopped } from '../../task.js';
 import { encode } from '../../values.js';
 import { describeThrown } from '../thrown.js';
 import { ERROR_MAX } from '../timings.js';
+import { accept, type Accepted } from './bodies.js';
 import type { Engine } from './engine.js';
 import { NOTHING, placeOf, read, STARTED, type Entry } from './entries.js';
-import { ofStepInput } from './fingerprint.js';
-import { optionsOf, type Options } from './options.js';
-import type { Named } from './reader.js';
+import { earlierOfStep, matches } from './fingerprint.js';
+import type { Options } from './options.js';
 import { StepTimeout, withTimeout } from './step-timeout.js';
 import { newWait } from './waits.js';
 
@@ -17,61 +16,43 @@ const RETRY_DELAY = 1_000;
 /** The delay between two tries stops doubling here. */
 const RETRY_DELAY_MAX = 300_000;
 
-type Body = (step: StepContext) => unknown;
-
-export async function step(engine: Engine, given: string, body: Body, extra: unknown): Promise<unknown> {
-  const { task, scope, calls, halts, reader, writer, warn } = engine;
-  const call = reader.name(given, 'step');
-  const name = call.full;
-  const place = placeOf(task, 'steps', given);
-  const options = optionsOf(call, extra, warn);
-  const fingerprint = options.anyInput ? 0 : ofStepInput(options.input);
+/** `others` are the arguments from the body on. */
+export async function step(engine: Engine, given: string, others: unknown[]): Promise<unknown> {
+  const { task, scope, calls, halts, reader, writer } = engine;
+  const name = reader.name(given);
+  const call = accept(engine, { kind: 'step', name, given: others });
+  const { fingerprint, options } = call;
+  const earlier = () => earlierOfStep(call.input);
+  // The receiver may answer for the input that it first got with this step's key.
+  reader.compare(reader.takeStarted(name), fingerprint, earlier);
   let failures = readTimers(engine, name);
-  const started = reader.takeStarted(name);
   const recorded = reader.take(name, 'step');
-  if (fingerprint) reader.checkFixedInput(call);
-  if (!fingerprint && !options.anyInput) {
-    reader.checkUncompared(call, body, Boolean(recorded ?? started ?? reader.keptKeyRun(name, 0)));
-  }
-  if (recorded) {
-    reader.compare(call, fingerprint, recorded);
-    return read(recorded);
-  }
-  if (started) reader.compare(call, fingerprint, started);
-  // The receiver may answer for the input that it first got with this key.
-  const identity = fingerprint ? { fingerprint: started?.fingerprint || fingerprint } : undefined;
-  reader.checkAllRead(`reached the new step \`${name}\``);
-  halts.checkBody(name, body);
-  reader.checkChanges(call, body);
+  reader.compare(recorded, fingerprint, earlier);
+  if (recorded) return read(recorded);
+  reader.checkIsNext('step', name);
+  if (halts.refusals) throw halts.interrupt(`the check ends at \`${name}\``, { againAfter: 0 });
+  const kept = reader.keptKey(name);
+  const keyRun =
+    kept && matches(fingerprint, kept.fingerprint, earlier) ? Buffer.from(kept.value) : undefined;
+  const place = placeOf(task, 'steps', given);
   for (;;) {
     writer.checkMayStart(name);
-    reader.abandonStarted(call);
     calls.runningStep = name;
-    if (mayReadKey(body)) {
-      await writer.write({
-        name: STARTED,
-        kind: 'change',
-        state: 'succeeded',
-        value: Buffer.from(name),
-        ...identity,
-      });
+    if (hasContext(call) || writer.isHolding) {
+      const value = Buffer.from(name);
+      await writer.write({ name: STARTED, kind: 'change', state: 'succeeded', value, fingerprint });
       halts.checkOpen();
     }
     let ended: { value: unknown } | { error: unknown };
     try {
-      ended = { value: await runBody(engine, call, body, options.timeout, identity?.fingerprint ?? 0) };
+      ended = { value: await runBody(engine, name, call, keyRun?.toString()) };
     } catch (error) {
       ended = { error };
     }
     calls.runningStep = undefined;
     // A body that was aborted may have returned a partial result.
     halts.checkOpen();
-    if (fingerprint && typeof options.input === 'object' && ofStepInput(options.input) !== fingerprint) {
-      warn(
-        `changed input ${call.own}`,
-        `the step \`${name}\` has changed its input, but a replay restores only its result; return the new value`,
-      );
-    }
+    call.checkUnchanged();
     let entry: Entry | undefined;
     if ('value' in ended) {
       const { value } = ended;
@@ -80,18 +61,19 @@ export async function step(engine: Engine, given: string, body: Body, extra: unk
       entry = await afterFailure(engine, name, ended.error, ++failures, options);
       halts.checkOpen();
     }
-    entry &&= await writer.write(identity ? { ...entry, ...identity } : entry);
+    entry &&= await writer.write({ ...entry, fingerprint });
     // The try is recorded, but the next call must wait. The worker reports the attempt once the body has ended.
     if (scope.isBusy) throw halts.interrupt(`the step \`${name}\` is still running`, { againAfter: 0 });
     if (entry) return read(entry);
   }
 }
 
-/** False for a body without parameters, or one that takes only `{ signal }`. `length` omits a rest parameter. */
-function mayReadKey(body: Body): boolean {
-  const source = Function.prototype.toString.call(body);
-  if (/\barguments\b|\[native code]/.test(source)) return true;
-  return !(body.length === 0 ? /^[^(]*\(\s*\)/ : /^[\w\s]*\(\s*\{\s*signal\s*\}\s*\)/).test(source);
+/**
+ * Whether the body may read its idempotency key. `length` omits a rest parameter, so a body that gets an input
+ * without having a parameter counts too. That is usually a wrapper around another function.
+ */
+function hasContext({ body, isBare, input }: Accepted): boolean {
+  return body.length > (isBare ? 0 : 1) || (body.length === 0 && input !== undefined);
 }
 
 /** Returns the number of tries that have failed, or suspends until the next one is due. */
@@ -103,29 +85,30 @@ function readTimers({ calls, reader }: Engine, name: string): number {
   }
 }
 
-async function runBody(
-  engine: Engine,
-  call: Named,
-  body: Body,
-  timeout: number | undefined,
-  fingerprint: number,
-): Promise<unknown> {
-  const { scope } = engine;
-  const { assignment } = scope.attempt;
-  const { taskId, run, journal, scheduledForUs } = assignment;
-  const keyRun = engine.reader.keptKeyRun(call.full, fingerprint) ?? (journal?.keyRun || run);
-  const idempotencyKey = `${taskId}:${keyRun}:${call.full}@${scheduledForUs}`;
+async function runBody(engine: Engine, name: string, call: Accepted, keyRun?: string): Promise<unknown> {
+  const { scope, halts } = engine;
+  const { body, isBare, input } = call;
+  const { timeout } = call.options;
+  const { taskId, run, journal, scheduledForUs } = scope.attempt.assignment;
   let abort = timeout === undefined ? undefined : scope.attempt.newStepAbort();
   const context = {
-    idempotencyKey,
+    get idempotencyKey() {
+      if (hasContext(call))
+        return `${taskId}:${keyRun ?? (journal?.keyRun || run)}:${name}@${scheduledForUs}`;
+      // The start is not committed. A divergence would repeat whatever the body has done so far.
+      throw halts.fail(
+        `the step \`${name}\` reads its idempotency key through a default or rest parameter, which the worker ` +
+          'cannot see before the step starts; name both parameters, as in step((input, context) => …)',
+      );
+    },
     get signal() {
       return (abort ??= scope.attempt.newStepAbort()).signal;
     },
   };
-  const start = () => scope.hold((async () => body(context))());
+  const start = () => scope.hold((async () => (isBare ? body(context) : body(input, context)))());
   if (scope.hasChildren) scope.children.beginStep();
   try {
-    return await (timeout === undefined ? start() : withTimeout(engine, call, timeout, abort!, start));
+    return await (timeout === undefined ? start() : withTimeout(engine, name, timeout, abort!, start));
   } catch (error) {
     // This stops the calls that have got the signal, such as the rest of a `Promise.all`.
     abort?.abort(new Stopped('unhandled error'));
@@ -143,13 +126,13 @@ async function afterFailure(
 ): Promise<Entry | undefined> {
   // The task's retry rules cannot make a timeout permanent.
   const isTimeout = error instanceof StepTimeout;
-  const thrown = describeThrown(error, isTimeout ? {} : task.retryRules, task.type);
+  const thrown = describeThrown(error, isTimeout ? {} : task.retryRules);
   const { message, details, errorClass, isFinal, againAfter, retryAfter } = thrown;
   if (!isFinal && (retries === undefined || againAfter !== undefined))
     throw halts.halt(error, isTimeout ? { output: NOTHING, error: message, errorClass, isFinal } : undefined);
   scope.print(isFinal ? `${details}\n` : `try ${failures} of the step \`${name}\` failed: ${details}\n`);
-  // The next try or a compensation must not run beside a subprocess of this try.
-  if (!isTimeout && scope.hasChildren) await scope.stopStep({ step: scope.children.step });
+  // The next try or a compensation must not run beside the work of this try.
+  if (!isTimeout) await scope.stopTry();
   if (isFinal || failures > retries!) {
     const value = Buffer.from(stepErrorText(message.slice(0, ERROR_MAX), errorClass));
     return { name, kind: 'step', state: 'failed', value, errorClass };

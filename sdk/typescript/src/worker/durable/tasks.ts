@@ -14,7 +14,6 @@ import { roleOf } from '../../roles.js';
 import type { Engine } from './engine.js';
 import { NOTHING, type Entry } from './entries.js';
 import { ofTask } from './fingerprint.js';
-import type { Named } from './reader.js';
 
 /** One child or compensation, as the function has described it. */
 export interface Request {
@@ -42,13 +41,12 @@ export class Tasks {
 
   async start(given: string, request: Request): Promise<StartedChild> {
     const { halts, reader, writer } = this.#engine;
-    const call = reader.name(given, 'child');
-    const name = call.full;
+    const name = reader.name(given);
     let entry = reader.take(name, 'child');
-    if (!entry) reader.checkAllRead(`reached the new child \`${name}\``);
+    if (!entry) reader.checkIsNext('child', name);
     const child = this.parse(name, request);
     if (entry && entry.state !== 'reset') {
-      this.compare(call, child, entry);
+      this.compare(child, entry);
     } else {
       writer.checkMayStart(name);
       const entries = [await this.newEntry(child)];
@@ -72,11 +70,11 @@ export class Tasks {
 
   async undo(given: string, request: Request): Promise<void> {
     const { halts, reader, writer } = this.#engine;
-    const call = reader.name(given, 'undo');
-    const recorded = reader.take(call.full, 'undo');
-    if (!recorded) reader.checkAllRead(`reached the new undo \`${call.full}\``);
-    const child = this.parse(call.full, request);
-    if (recorded) return this.compare(call, child, recorded);
+    const name = reader.name(given);
+    const recorded = reader.take(name, 'undo');
+    if (!recorded) reader.checkIsNext('undo', name);
+    const child = this.parse(name, request);
+    if (recorded) return this.compare(child, recorded);
     await writer.commit({
       entries: [{ ...(await this.newEntry(child)), kind: 'undo', state: 'succeeded' }],
       tasks: [halts.orFail(() => child.task.spec())],
@@ -100,24 +98,29 @@ export class Tasks {
 
   parse(name: string, { type, input, options }: Request): Child {
     const { anyInput, ...others } = options ?? {};
-    // Options that are not an object stay as they are, so that `spec` refuses them.
-    const task = this.#engine.halts.orFail(
-      () => new ChildTask(name, type, anyInput === undefined ? options : others),
-    );
+    // Options that are not an object stay as they are, so that they are refused.
+    const task = this.taskOf(name, type, anyInput === undefined ? options : others);
     return { name, task, input, anyInput: Boolean(anyInput) };
   }
 
-  compare(call: Named, { name, task, input, anyInput }: Child, entry: Entry): void {
+  taskOf(name: string, type: ChildType, options: ChildOptions | undefined): ChildTask {
+    const { halts } = this.#engine;
+    const task = halts.orFail(() => new ChildTask(name, type, options));
+    halts.orRefuse(() => task.checkOptions());
+    return task;
+  }
+
+  compare({ name, task, input, anyInput }: Child, entry: Entry): void {
     if (anyInput || !entry.fingerprint) return;
     const fingerprint = ofTask(task.type, () => task.payload(name, input, this.#engine.writer.blobs));
-    this.#engine.reader.compare(call, fingerprint, entry);
+    this.#engine.reader.compare(entry, fingerprint);
   }
 
   /** The entry that creates a child outside a map. */
   async newEntry({ name, task, input, anyInput }: Child): Promise<Entry> {
     const { halts, writer } = this.#engine;
     const value = halts.orFail(() => task.payload(name, input, writer.blobs));
-    await task.check(name, input, value).catch((error: unknown) => Promise.reject(halts.refuse(error)));
+    await task.check(name, input, value).catch((error: unknown) => Promise.reject(halts.failWith(error)));
     const fingerprint = ofTask(task.type, () => (anyInput ? undefined : value));
     return { name, kind: 'child', state: 'pending', value, fingerprint };
   }

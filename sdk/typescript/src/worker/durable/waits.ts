@@ -13,7 +13,7 @@ export async function wait(
   kind: 'timer' | 'event',
   duration: () => number | undefined,
 ): Promise<unknown> {
-  const name = reader.name(given, kind).full;
+  const name = reader.name(given);
   const entry =
     reader.take(name, kind) ?? (await writer.write(newWait(halts, name, kind, halts.orFail(duration))));
   if (entry.state === 'pending') throw calls.suspend(name);
@@ -33,7 +33,7 @@ export function newWait(halts: Halts, name: string, kind: Kind, ms?: number): En
   };
 }
 
-export function timeoutOf(options: { timeout?: Duration | undefined } | undefined): number | undefined {
-  checkOptions('event', options, { timeout: true });
-  return optional(millis, options?.timeout);
+export function event(engine: Engine, name: string, options?: { timeout?: Duration }): Promise<unknown> {
+  engine.halts.orRefuse(() => checkOptions(`the event \`${name}\``, options, { timeout: true }));
+  return wait(engine, name, 'event', () => optional(millis, options?.timeout));
 }

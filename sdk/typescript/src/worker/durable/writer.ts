@@ -11,6 +11,8 @@ import type { Reader } from './reader.js';
 
 /** The limit for the values of one write, and separately for its tasks. */
 const VALUE_BYTES_MAX = 4 << 20;
+/** A write has room for this many guards beside a race with the most candidates. */
+const HELD_MAX = 100;
 
 /** The content of one write. */
 type Changes = { forget?: string | undefined; entries: Entry[]; tasks?: Buffer[] };
@@ -22,6 +24,8 @@ export class Writer {
   readonly #halts: Halts;
   #sequence = 0;
   #shouldYield = false;
+  /** The entries of guards that the next write commits. */
+  #held: Entry[] = [];
 
   constructor(
     attempt: Attempt,
@@ -39,10 +43,21 @@ export class Writer {
     throw this.#halts.interrupt(`the run continues with \`${name}\` in another attempt`, { againAfter: 0 });
   }
 
+  get isHolding(): boolean {
+    return this.#held.length > 0;
+  }
+
+  /** Keeps a guard for the next write. Alone in a journal, it would not stop old code from taking its branch. */
+  async hold(guard: Entry): Promise<void> {
+    const isAccepted = this.#attempt.assignment.journal?.acceptsHeldEntries;
+    if (isAccepted && this.#held.length + 1 < HELD_MAX) this.#held.push(guard);
+    else await this.write(guard);
+  }
+
   /** Commits an entry, after forgetting those inside the loop `forget`. Returns the entry as it is recorded. */
   async write(entry: Entry, forget?: string): Promise<Entry> {
     this.#halts.checkOpen();
-    this.#reader.checkAllRead(`reached the new ${entry.kind} \`${entry.name}\``);
+    this.#reader.checkIsNext(entry.kind, entry.name);
     return (await this.commit({ forget, entries: [entry] })).waits[0] ?? entry;
   }
 
@@ -59,6 +74,11 @@ export class Writer {
       this.#halts.checkOpen();
     }
     this.#checkSize(changes);
+    if (this.isHolding) {
+      const { forget, entries } = changes;
+      const held = this.#held.splice(0).filter(({ name }) => !forget || !name.startsWith(`${forget}/`));
+      changes = { ...changes, entries: [...held, ...entries] };
+    }
     const written = await this.#writes.send({ token, sequence: ++this.#sequence, ...changes }).catch(halt);
     if (written.error) throw this.#halts.fail(written.error, written.notRetryable);
     this.#shouldYield = written.shouldYield;
