@@ -82,17 +82,16 @@ class Shop:
             self.hooked.append((outcome.arguments, outcome.result, outcome.payload_text, outcome.result_text))
 
         async def order(flow: dtask.Flow, text: str) -> list[str]:
-            async def grow(state: str) -> str | dtask.Done[str]:
+            async def grow(flow: dtask.Flow, state: str, text: str) -> str | dtask.Done[str]:
                 await flow.sleep("pause", "1ms")
                 return state + "+" if state == text else flow.done(state)
 
             await flow.undo("undo", self.repeat.call(text, 1))
-            # A name that is used twice makes a changed fingerprint diverge.
             found = [await flow.step("step", repeat, text, it) for it in (1, 4)]
             found += [await flow.call("child", self.repeat.call(text, it)) for it in (1, 2)]
             found += await flow.map("map", [self.repeat.call(text, it) for it in (1, 2)])
             found += [(await flow.first("race", tasks={"only": self.repeat.call(text)}))[1]]
-            found += [await flow.loop("loop", text, grow), await flow.event("early")]
+            found += [await flow.loop("loop", text, grow, text), await flow.event("early")]
             self.events.add(found[-1])
             found += [await flow.event("late")]
             return [*found, await flow.call("last", self.repeat.call(found[-1]))]
@@ -287,7 +286,7 @@ def test_explore_replays_large_values(store: Memory) -> None:
 
     @app.durable
     async def double(flow: dtask.Flow, text: str) -> str:
-        return await flow.step("double", lambda: text * 2)
+        return await flow.step("double", lambda it: it * 2, text)
 
     report = explore(double, {"text": BIG})
     report.check()

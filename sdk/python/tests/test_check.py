@@ -36,12 +36,12 @@ def release(
         return item
 
     async def monthly(flow: dtask.Flow, months) -> None:
-        async def month(number: int) -> int | dtask.Done[None]:
+        async def month(flow: dtask.Flow, number: int, months: int) -> int | dtask.Done[None]:
             await flow.step(step, effects.append, "step")
             await flow.sleep("pause", "1d" if number < months else "365d")
             return number + 1
 
-        await flow.loop("month", 1, month)
+        await flow.loop("month", 1, month, months)
 
     async def order(flow: dtask.Flow) -> None:
         await flow.undo("undo", bill.call(1))
@@ -104,6 +104,7 @@ def test_unchanged_code_passes_and_nothing_runs(scheduler: Scheduler, capsys: py
     [
         ({"step": "pay"}, ["ending~undo", "order~child", *SCHEDULED], "DIVERGED: the code reached the new"),
         ({"count": str}, ["ending~undo", "order run 1", "order~child", *SCHEDULED], "months"),
+        ({"lost": -2}, ["order run 1"], "the child `lost` another input"),
         ({"items": 3}, ["order run 1"], "the map `ship` with other items"),
         ({"ship": str}, ["order run 1"], "cannot read the recorded value of `ship/0`"),
         ({"go": str}, ["approve run 1"], "the event `go` does not fit its type"),
@@ -116,12 +117,6 @@ def test_changed_code_is_reported(
     assert (status, summary) == (1, f"checked 6 runs: {len(runs)} would diverge")
     for line, run in zip(sorted(lines), runs, strict=True):
         assert line.startswith(run) and problem in line
-
-
-def test_tolerated_input_is_a_warning(scheduler: Scheduler, capsys: pytest.CaptureFixture[str]) -> None:
-    status, (line, _, summary) = check(scheduler, release(lost=-2), capsys)
-    assert (status, summary) == (0, "checked 6 runs: none would diverge; 1 warning")
-    assert line.startswith("order run 1 (order): warning: the child `lost` has another input")
 
 
 @pytest.mark.parametrize("method", ["ListTasks", "ListRuns", "ListJournal"])
@@ -161,7 +156,7 @@ def test_replay_continues_after_a_reset_child(recorded: str, problem: str) -> No
         w.JournalEntry(name=recorded, kind=w.ENTRY_KIND_STEP, state=w.ENTRY_STATE_SUCCEEDED, value=b"0"),
     ]
     found = asyncio.run(check_command._replay(retried.signature, t.Task(), t.Run(), entries))
-    assert found.partition(" `")[0] == problem
+    assert "".join(found).partition(" `")[0] == problem
 
 
 def test_replay_gets_the_time_from_which_its_run_moved(capsys: pytest.CaptureFixture[str]) -> None:

@@ -266,7 +266,7 @@ def test_first_returns_the_winner_and_cancels_the_others(
 
 def test_run_and_iteration_end_after_their_children(start: Start, scheduler: Scheduler, client: dtask.Client) -> None:
     async def program(flow: dtask.Flow) -> str:
-        async def body(number: int) -> int | dtask.Done[None]:
+        async def body(flow: dtask.Flow, number: int) -> int | dtask.Done[None]:
             await flow.map("now", [work.call(f"start {number}")])
             await flow.start("late", slow.call(f"end {number}"))
             return number + 1 if number < 2 else flow.done()
@@ -390,11 +390,11 @@ def test_released_compensation_does_not_run_and_a_child_has_an_id(start: Start, 
 async def joins_after_the_iteration(flow: dtask.Flow) -> None:
     handles = []
 
-    async def body(_: int) -> dtask.Done[None]:
+    async def body(flow: dtask.Flow, _: int) -> dtask.Done[None]:
         handles.append(await flow.start("a", ship.call(1)))
         return flow.done()
 
-    await flow.loop("once", 0, body)
+    await flow.options(any_input=True).loop("once", 0, body)
     await flow.join(handles[0])
 
 

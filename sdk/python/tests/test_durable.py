@@ -14,6 +14,7 @@ from datetime import date, datetime, timezone
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import durable_tasks
@@ -32,8 +33,9 @@ Program = Callable[[dtask.Flow], Awaitable[Any]]
 Start = Callable[..., dtask.Submitted[Any]]
 
 app = dtask.App(exact_values=True)
-programs: dict[str, Program] = {}
-"""The code of each task, by id. Replacing it is a deploy."""
+deployed = SimpleNamespace()
+programs: dict[str, Program] = vars(deployed)
+"""The code of each task, by id. Replacing it is a deploy. As an attribute, each is outside its run."""
 spans, provider = InMemorySpanExporter(), TracerProvider()
 provider.add_span_processor(SimpleSpanProcessor(spans))
 
@@ -138,14 +140,14 @@ def test_set_in_a_result_is_refused(start: Start) -> None:
 
 @pytest.mark.parametrize("cleanup", [lambda: "partial", lambda: throw(KeyError())])
 def test_step_that_was_stopped_is_not_recorded(start: Start, scheduler: Scheduler, cleanup: Callable[[], str]) -> None:
-    async def copy(attempt: int) -> str:
+    async def copy(context: dtask.Context) -> str:
         try:
-            await asyncio.sleep(60 if attempt == 1 else 0)
+            await asyncio.sleep(60 if context.attempt == 1 else 0)
         except asyncio.CancelledError:
             return cleanup()
         return "all"
 
-    job = start(lambda flow: flow.step("copy", copy, flow.context.attempt), timeout="500ms")
+    job = start(lambda flow: flow.step("copy", copy, flow.context), timeout="500ms")
     scheduler.skip("1h")
     assert job.result(30) == "all"
 
@@ -153,12 +155,12 @@ def test_step_that_was_stopped_is_not_recorded(start: Start, scheduler: Schedule
 def test_retry_waits_for_a_thread_that_a_step_has_left(start: Start, scheduler: Scheduler) -> None:
     seen = []
 
-    async def call(attempt: int) -> None:
-        seen.append(attempt)
+    async def call(context: dtask.Context) -> None:
+        seen.append(attempt := context.attempt)
         if attempt == 1:
             await asyncio.wait_for(asyncio.to_thread(lambda: (time.sleep(0.6), seen.append("ended"))), 0.2)
 
-    job = start(lambda flow: flow.step("call", call, flow.context.attempt))
+    job = start(lambda flow: flow.step("call", call, flow.context))
     scheduler.skip("1h")
     job.result(30)
     assert seen == [1, "ended", 2]
@@ -190,7 +192,7 @@ def test_events_arrive_early_or_late_or_time_out(start: Start, scheduler: Schedu
             return await (await client.submit(interpret.call(), id=job.id)).send("late", if_waiting=True)
 
     job = start(program)
-    assert [job.send("early", INVOICE, key="once") for _ in range(2)] == ["buffered", "repeated"]
+    assert [job.send("early", INVOICE, key="once", type=Invoice) for _ in range(2)] == ["buffered", "repeated"]
     job.send("early", {"total": "1", "due": 5})
     with pytest.raises(dtask.Conflict, match="NOT_WAITING"):
         job.send("early", if_waiting=True)
@@ -204,7 +206,7 @@ def test_loop_resumes_its_iteration_with_a_typed_state(start: Start, scheduler: 
     billed, results = [], []
 
     async def program(flow: dtask.Flow) -> None:
-        async def body(day: date) -> date | dtask.Done[Invoice]:
+        async def body(flow: dtask.Flow, day: date) -> date | dtask.Done[Invoice]:
             await flow.step("bill", billed.append, day.day)
             await flow.sleep("pause", "1d")
             return day.replace(day=day.day + 1) if day.day < 3 else flow.done(INVOICE)
@@ -224,7 +226,7 @@ def test_permanent_failures_are_the_same_on_replay_and_others_are_retried(start:
     async def program(flow: dtask.Flow) -> None:
         for error in (Declined("no funds"), KeyError("card")):
             try:
-                await flow.step("charge", throw, error)
+                await flow.options(any_input=True).step("charge", throw, error)
             except dtask.Fail as failure:
                 caught.append((type(failure), str(failure)))
         with suppress(Exception):

@@ -65,7 +65,7 @@ async def race(flow: dtask.Flow) -> list[str]:
 
 @app.durable
 async def endless(flow: dtask.Flow) -> None:
-    async def body(_: None) -> None:
+    async def body(flow: dtask.Flow, _: None) -> None:
         await flow.sleep("pause", "1s")
 
     await flow.loop("forever", None, body)
@@ -176,11 +176,11 @@ app = dtask.App()
 
 @app.durable
 async def blocked(flow: dtask.Flow) -> None:
-    await flow.step("wait", threading.Event().wait)
+    await flow.step("wait", lambda: threading.Event().wait())
 
 @app.durable
 async def spin(flow: dtask.Flow) -> None:
-    await flow.loop("forever", 0, lambda _: flow.step("nothing", int))
+    await flow.loop("forever", 0, lambda flow, _: flow.step("nothing", int))
 
 @app.durable
 async def parent(flow: dtask.Flow) -> None:

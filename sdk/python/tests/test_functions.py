@@ -43,11 +43,11 @@ async def static_types_of_durable_functions() -> None:
 
     @app.durable(retries=1)
     async def order(flow: dtask.Flow, count: int) -> str:
-        async def body(state: int) -> int | dtask.Done[str]:
-            return flow.done("") if state else 1
+        async def body(flow: dtask.Flow, state: int, text: str) -> int | dtask.Done[str]:
+            return flow.done(text) if state else 1
 
         assert_type(await flow.step("a", plain, count), int)
-        assert_type(await flow.step("b", body, 1), int | dtask.Done[str])
+        assert_type(await flow.step("b", body, flow, 1, ""), int | dtask.Done[str])
         assert_type(await flow.event("c", type=int), int)
         assert_type(await flow.call("d", waits.call("a")), str)
         assert_type(await flow.join(await flow.start("e", plain.call(1))), int)
@@ -55,7 +55,7 @@ async def static_types_of_durable_functions() -> None:
         assert_type(await flow.first("g", tasks={"a": plain.call(1)}), tuple[str, int])
         assert_type(await flow.first("h", tasks={"a": plain.call(1)}, events={"b": str}), tuple[str, Any])
         await flow.first("i", tasks={"a": plain.call(1), "b": waits.call("a")})
-        return str(await flow.loop("d", 0, body))
+        return str(await flow.loop("d", 0, body, ""))
 
     assert_type(order.submit(1).result(), str)
 

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from dtask.errors import Again, Cancelled, Fail, OwnSuccessor, ResultInexact, Retry, StoreError, TaskFailed, class_name
-from dtask.notices import warn_once
 
 Exceptions = type[BaseException] | Sequence[type[BaseException]]
 # A chain of causes can have a cycle.
@@ -58,17 +57,6 @@ class RetryRules:
             return max(decisions, key=lambda it: (it.action, it.delay_ms or 0))
         is_retried = (in_retried_group or matches(error, *self._retry_on)) and not matches(error, *self._no_retry_on)
         return Decision(Action.BACK_OFF if is_retried else Action.FAIL, error)
-
-    def warn_about_causes(self, decision: Decision, type: str) -> None:
-        """Causes never decide, because a program may wrap an exception in order to change its outcome."""
-        if _is_named(decision.error, Again, Retry, Fail, *self._no_retry_on):
-            return
-        for hidden in map(self.decide, causes(decision.error)):
-            has_rule = _is_named(hidden.error, Again, Retry, Fail, *self._retry_on, *self._no_retry_on)
-            if has_rule and hidden.action != decision.action:
-                inner, outer = class_name(hidden.error), class_name(decision.error)
-                problem = f"the retry rule for {inner} does not apply, because it is only the cause of {outer}"
-                warn_once("cause", type, f"{problem}; raise it directly, or add a rule for {outer}")
 
 
 def error_text(error: BaseException) -> str:

@@ -254,7 +254,7 @@ class Flow(RunHandle):
     @_checked
     def changed(self, name: str) -> Coroutine[Any, Any, bool]:
         """Guards a change to the code. Returns False in a run that passed this point before the guard was added."""
-        return self._call(name, lambda: self._replay.changed(name), keeps_result=True)
+        return self._call(name, lambda: self._replay.changed(name))
 
     @_checked
     def loop(
@@ -324,10 +324,8 @@ class Flow(RunHandle):
         """Return this from the body of a loop to end the loop."""
         return Done(result)
 
-    def _call(
-        self, name: str, work: Callable[[], Awaitable[Any]], *, keeps_result: bool = False, waits: bool = False
-    ) -> Coroutine[Any, Any, Any]:
-        """Starts a call that is not a step. It first commits a held result, unless it `keeps_result`."""
+    def _call(self, name: str, work: Callable[[], Awaitable[Any]], *, waits: bool = False) -> Coroutine[Any, Any, Any]:
+        """Starts a call that is not a step. It first commits a held result."""
 
         async def checked() -> Any:
             if self._options.is_for_steps:
@@ -335,7 +333,7 @@ class Flow(RunHandle):
                 self._replay.refuse(f"`{name}` is not a step, so flow.options cannot limit or retry it; {remedy}")
             if waits:
                 self._replay.check_may_wait(name)
-            if self._replay.writer.has_result and not keeps_result:
+            if self._replay.writer.has_result:
                 await self._replay.writer.flush()
             return await work()
 

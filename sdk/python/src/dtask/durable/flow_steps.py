@@ -19,7 +19,7 @@ from dtask.durable.flow_calls import Calls, Halted
 from dtask.durable.flow_values import FlowValues, decode, encode
 from dtask.durable.replay import Replay, ReplayError, check_full_name, pending, succeeded, wait_ms
 from dtask.durable.step_inputs import Refused, StepInput, check_keywords
-from dtask.errors import Fail, class_name
+from dtask.errors import Cancelled, Fail, class_name
 from dtask.option_values import flag, named
 from dtask.retry_rules import Action, Decision, causes, error_text, matches
 from dtask.times import Duration, milliseconds
@@ -134,7 +134,7 @@ class Steps:
             try:
                 result = await self._try(name, function, arguments, keywords, options.timeout_ms)
             except BaseException as error:
-                if isinstance(error, Exception) and not self._context.cancelled:
+                if isinstance(error, (Exception, Cancelled)) and not self._context.cancelled:
                     if write := key.close():
                         await write
                     check_unchanged(f"the step `{name}`", input)
