@@ -1,7 +1,7 @@
 """The task type `flow` as a durable script, which makes its calls with `dtask flow`.
 
 Without arguments, it performs the payload on stdin. It runs itself for the body of each step and loop,
-and passes the operation in the environment, because a step's fingerprint covers its arguments.
+and passes the operation in the environment, which `--input` leaves out of the comparison.
 """
 
 import binascii
@@ -40,8 +40,13 @@ def opt_out(operation: Operation) -> list[str]:
     return ["--any-input"] if operation.get("any_input") else []
 
 
+def compared(operation: Operation, value: Any) -> list[str]:
+    return opt_out(operation) or [f"--input={json.dumps(value)}"]
+
+
 def step_options(step: Operation) -> list[str]:
-    words = opt_out(step) + ([f"--timeout={step['timeout_ms']}ms"] if "timeout_ms" in step else [])
+    words = compared(step, step.get("input"))
+    words += [f"--timeout={step['timeout_ms']}ms"] if "timeout_ms" in step else []
     if step.get("fail") == "permanent":
         words.append("--record-failure")
     elif "retries" in step:
@@ -73,7 +78,7 @@ def perform_first(operation: Operation) -> list[Any]:
 
 def body(file: str, operation: Operation) -> list[str]:
     os.environ["FLOW_BODY"] = json.dumps([file, operation])
-    return ["--", sys.executable, "-S", "-E", __file__, json.dumps(operation.get("input"))]
+    return ["--", sys.executable, "-S", "-E", __file__, "body"]
 
 
 def perform(file: str, operation: Operation) -> Any:
@@ -103,6 +108,8 @@ def perform_uncaught(file: str, operation: Operation) -> Any:
             return is_new
         case {"replaying": _}:
             return is_true("replaying")
+        case {"has_earlier_hash": _}:
+            return False
         case {"now": _}:
             return call("step", "now", "--any-input", "--", "printf", str(time.time_ns() // 1_000_000))
         case {"uuid": _}:
@@ -113,7 +120,8 @@ def perform_uncaught(file: str, operation: Operation) -> Any:
         case {"id": name}:
             return output("id", handle(file, name).read_text()).strip()
         case {"loop": name}:
-            return call("loop", name, f"--from={operation.get('from', 0)}", *opt_out(operation), *body(file, operation))
+            state = operation.get("from", 0)
+            return call("loop", name, f"--from={state}", *compared(operation, state), *body(file, operation))
         case {"call": name, "task": task}:
             return call("call", name, *opt_out(operation), *child(task))
         case {"undo": name, "task": task}:
@@ -134,7 +142,7 @@ def perform_uncaught(file: str, operation: Operation) -> Any:
             perform_all(file, second)
         case {"overlap": [first, second]}:
             # The first step's body lasts until the second call has halted the attempt.
-            words = ["dtask", "flow", "step", first["step"], *body(file, {**first, "hold": True})]
+            words = ["dtask", "flow", "step", first["step"], *step_options(first), *body(file, {**first, "hold": True})]
             with subprocess.Popen(words, stdout=subprocess.DEVNULL):
                 while not os.path.exists(f"{file}.held"):
                     time.sleep(0.02)

@@ -1,11 +1,10 @@
-//! Fuzzes what durable services and scripts give to a worker: the calls in a 202 response, names,
-//! output, and the text of a script. The properties are stated one by one. `frames` has the journal
-//! in the worker protocol, and `entry` and `snapshot` have its stored forms.
+//! Fuzzes what durable services and scripts give to a worker: the calls in a 202 response, names
+//! and output. The properties are stated one by one. `frames` has the journal in the worker
+//! protocol, and `entry` and `snapshot` have its stored forms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dtask_cli::fuzzing::scan_script;
 use dtask_core::frame::WorkerFrame;
 use dtask_core::id::{SessionId, Token};
 use dtask_core::spec::draft::check_id;
@@ -38,8 +37,7 @@ pub(crate) fn run(data: &[u8]) {
     match choice % 4 {
         0 => response(bytes, choice & 4 == 0),
         1 => name(&String::from_utf8_lossy(bytes)),
-        2 => output(bytes),
-        _ => script(&String::from_utf8_lossy(bytes)),
+        _ => output(bytes),
     }
 }
 
@@ -54,7 +52,9 @@ fn response(body: &[u8], succeeds: bool) {
         });
         let (exit, outcomes) = match replayed {
             Ok(replayed) => replayed,
-            Err(error) => return assert!(error.contains("calls"), "{error}"),
+            Err(error) => {
+                return assert!(error.contains("calls") || error.starts_with("result"), "{error}");
+            }
         };
         check_outcomes(body, &outcomes, &journal);
         match exit.as_ref().map(|exit| &exit.suspension) {
@@ -176,12 +176,4 @@ fn output(bytes: &[u8]) {
         let status = if code < 0 { 128 - i64::from(code) } else { code.into() };
         assert_eq!(replayed_code(code, stderr).map(i64::from), Some(status.clamp(1, 255)));
     }
-}
-
-/// Text in a comment or in quotes does not change the warnings about a script.
-fn script(text: &str) {
-    let found = meter::bounded(text.len(), 200, || scan_script(text, "pay"));
-    let commented = String::from_iter(text.split('\n').map(|line| format!("# {line}\n")));
-    assert_eq!(scan_script(&format!("{commented}{text}"), "pay"), found);
-    assert_eq!(scan_script(&format!("echo '{}'", text.replace('\'', "")), "pay"), (false, None));
 }

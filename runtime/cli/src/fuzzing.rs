@@ -4,7 +4,6 @@
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-pub use crate::durable::scan_script;
 use crate::files::{calendar, read, source, write};
 pub use crate::forecast::fuzzing::read_model;
 pub use crate::import::fuzzing::Imported;

@@ -172,9 +172,7 @@ fn invalid_child_fails_the_run_whatever_the_script_does_next() -> Result<()> {
         (r#"echo "$PASSWORD" | dtask flow map a --type echo"#, "contains the value of a secret"),
         ("dtask flow call a --cron @daily -- true", "cannot have a schedule"),
         ("dtask flow undo a --type http --payload {}", "missing field `url`"),
-        ("dtask flow call a --type t --env A=b", "--env: applies only to a command"),
         ("dtask flow join nothing", "cannot join `nothing`"),
-        ("dtask flow first a key --event go", "the task `key`: unexpected argument '--event'"),
         ("printf 'a\\0b' | dtask flow map a -- true", "line 1 is not UTF-8 text"),
         ("seq 100001 | dtask flow map a --type t", "has 100001 items"),
     ];

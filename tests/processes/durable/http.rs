@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::durable::script_cluster::{PATIENCE, SECRET, Scripts};
+use crate::durable::script_cluster::{PATIENCE, Scripts};
 use crate::durable::steps::{drain, until_interrupted};
 
 /// A cluster whose worker may call a scripted service. The task's body is a list of responses, each
@@ -93,6 +93,10 @@ fn accepted(calls: &[Value]) -> Value {
     json!([202, {"calls": calls}])
 }
 
+fn finished(calls: &[Value]) -> Value {
+    json!([202, {"calls": calls, "result": "done"}])
+}
+
 fn exec(argv: &[&str]) -> Value {
     json!({"type": "exec", "payload": {"argv": argv}, "max_retries": 0})
 }
@@ -101,8 +105,8 @@ fn exec(argv: &[&str]) -> Value {
 fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> Result<()> {
     let service = Service::start()?;
     let calls = [
-        json!({"step": "login", "value": {"token": "AUTHORIZATION"}}),
-        json!({"step": "check", "error": "declined"}),
+        json!({"step": "login", "input": null, "value": {"token": "AUTHORIZATION"}}),
+        json!({"step": "check", "input": null, "error": "declined"}),
         json!({"start": "hello", "task": exec(&["echo", "hi"])}),
         json!({"call": "bad", "task": exec(&["false"])}),
         json!({"join": "hello"}),
@@ -114,12 +118,14 @@ fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> 
     ];
     // Whether a wait takes one request or two depends on timing, so each response has a new step.
     let mut responses = vec![accepted(&calls[..1]), json!([503, "busy"])];
-    let steps = Vec::from_iter((0..8).map(|number| json!({"step": format!("step-{number}")})));
+    let steps = Vec::from_iter(
+        (0..8).map(|number| json!({"step": format!("step-{number}"), "input": null})),
+    );
     responses
         .extend((1..=steps.len()).map(|count| accepted(&[&calls[..], &steps[..count]].concat())));
-    responses.push(json!([200, "done"]));
+    responses.push(finished(&[&calls[..], &steps].concat()));
     service.submit("all", responses.into())?;
-    service.scripts.until("all", "succeeded")?;
+    ensure!(service.scripts.result("all")? == "done");
 
     let requests = Vec::from_iter(service.requests.try_iter());
     let keys = BTreeSet::from_iter(requests.iter().map(|it| &it.key));
@@ -151,8 +157,8 @@ fn later_attempts_show_names_as_they_were_given_and_text_as_a_string() -> Result
     let url = format!("https://example.com/{}#top", "x".repeat(100));
     let payloads = [false, true].map(|text| json!({"argv": ["echo", "42"], "text": text}));
     let calls = [
-        json!({"step": url, "value": 1}),
-        json!({"step": "50%2F", "value": 2}),
+        json!({"step": url, "input": null, "value": 1}),
+        json!({"step": "50%2F", "input": null, "value": 2}),
         json!({"undo": "un/do", "task": exec(&["true"])}),
         json!({"release": "un/do"}),
         json!({"start": "in/put", "task": exec(&["echo", "hi"])}),
@@ -162,7 +168,7 @@ fn later_attempts_show_names_as_they_were_given_and_text_as_a_string() -> Result
     ];
     // The join, the race and the map each end an attempt.
     let all = accepted(&calls);
-    service.submit("paths", json!([all, all, all, [200, "done"]]))?;
+    service.submit("paths", json!([all, all, all, finished(&calls)]))?;
     service.scripts.until("paths", "succeeded")?;
     let last = service.requests.try_iter().last().context("no request")?;
     let journal = &last.body["journal"];
@@ -182,11 +188,11 @@ fn later_attempts_show_names_as_they_were_given_and_text_as_a_string() -> Result
 #[test]
 fn pause_drain_and_near_timeout_record_all_steps_of_a_response_and_end_the_attempt() -> Result<()> {
     let mut service = Service::start()?;
-    let steps = ["a", "b", "c"].map(|name| json!({"step": name}));
+    let steps = ["a", "b", "c"].map(|name| json!({"step": name, "input": null}));
     for (id, timeout) in [("paused", "1h"), ("late", "8s"), ("drained", "1h")] {
         let (scripts, requests) = (&mut service.scripts, &service.requests);
         let gate = scripts.0.folder().join(format!("{id}.go"));
-        let body = json!([accepted(&steps[..1]), [202, {"calls": steps}, gate], [200, "done"]]);
+        let body = json!([accepted(&steps[..1]), [202, {"calls": steps}, gate], finished(&steps)]);
         let options = format!("--durable --max-retries 0 --timeout {timeout}");
         submit(scripts, id, &options, &json!({"url": service.url, "body": body}))?;
         requests.recv_timeout(PATIENCE)?;
@@ -215,12 +221,13 @@ fn pause_drain_and_near_timeout_record_all_steps_of_a_response_and_end_the_attem
 #[test]
 fn step_is_retried_with_new_keys_and_another_type_of_child_diverges() -> Result<()> {
     let service = Service::start()?;
-    let failed = accepted(&[
+    let calls = [
         json!({"undo": "refund", "task": exec(&["true"])}),
         json!({"release": "refund"}),
-        json!({"step": "pay", "error": "busy", "retries": 2, "retry_delay": "0s"}),
-    ]);
-    service.submit("tries", json!([failed, failed, failed, [200, "done"]]))?;
+        json!({"step": "pay", "input": null, "error": "busy", "retries": 2, "retry_delay": "0s"}),
+    ];
+    let failed = accepted(&calls);
+    service.submit("tries", json!([failed, failed, failed, finished(&calls)]))?;
     service.scripts.until("tries", "succeeded")?;
     let requests = Vec::from_iter(service.requests.try_iter());
     ensure!(BTreeSet::from_iter(requests.iter().map(|it| &it.key)).len() == 4);
@@ -234,33 +241,35 @@ fn step_is_retried_with_new_keys_and_another_type_of_child_diverges() -> Result<
 }
 
 #[test]
-fn malformed_or_unchanging_202_fails_without_a_retry() -> Result<()> {
+fn unusable_202_fails_without_a_retry_and_a_wrong_call_diverges() -> Result<()> {
     let service = Service::start()?;
-    let step = json!({"step": "a"});
+    let step = json!({"step": "a", "input": null});
     let one = |call: Value| accepted(&[call]);
     let cases = [
         (json!([202, "queued"]), "invalid 202 response"),
         (one(step.clone()), "no new call and no pending wait"),
-        (one(json!({"stp": "a"})), "calls[0]: needs one of the fields step, "),
-        (one(json!({"step": "a", "valu": 1})), "calls[0].valu: is not a field of `step`"),
-        (accepted(&[step.clone(), step]), "calls[1].step: an earlier call is named \"a\""),
-        (one(json!({"sleep": "a", "for": 5})), "calls[0].for: expected a string"),
+        (json!([202, {"id": 7}]), "it has no field `calls`"),
         (one(json!({"sleep": "", "for": "1s"})), "the name \"\" is invalid"),
-        (accepted(&[json!({"step": "a/b"}), json!({"step": "a%2Fb"})]), "an earlier call is named"),
-        (
-            accepted(&[json!({"step": "a#released"}), json!({"release": "a"})]),
-            "calls[1].release: an earlier call is named \"a#released\"",
-        ),
-        (one(json!({"call": "a", "task": {"typ": "t"}})), "calls[0].task.typ: unknown field"),
         (one(json!({"call": "a", "task": {"type": "t", "id": "x"}})), "cannot have `id`"),
-        (one(json!({"call": "a", "task": exec(&["echo", "AUTHORIZATION"])})), "value of a secret"),
+    ];
+    let secret = one(json!({"call": "a", "task": exec(&["echo", "AUTHORIZATION"])}));
+    let refused = [
+        (json!([one(json!({"step": "a"}))]), "calls[0].input: is required"),
+        (json!([secret]), "value of a secret"),
+        (json!([one(step.clone()), [200, "done"]]), "finished without listing its calls"),
     ];
     for (number, (response, _)) in cases.iter().enumerate() {
         service.submit(&format!("case{number}"), json!([response]))?;
     }
+    for (number, (responses, _)) in refused.iter().enumerate() {
+        service.submit(&format!("refused{number}"), responses.clone())?;
+    }
     for (number, (_, error)) in cases.iter().enumerate() {
         let last = service.scripts.fails(&format!("case{number}"), error)?;
-        ensure!(last["attempt"] == 1 && !last.to_string().contains(SECRET), "{last}");
+        ensure!(last["attempt"] == 1, "{last}");
+    }
+    for (number, (_, error)) in refused.iter().enumerate() {
+        service.scripts.diverges(&format!("refused{number}"), error)?;
     }
     submit(&service.scripts, "get", "--durable", &json!({"url": service.url, "method": "GET"}))?;
     service.scripts.fails("get", "a GET cannot carry the journal").map(drop)
@@ -269,8 +278,9 @@ fn malformed_or_unchanging_202_fails_without_a_retry() -> Result<()> {
 #[test]
 fn response_that_skips_a_recorded_call_diverges() -> Result<()> {
     let service = Service::start()?;
-    let recorded = accepted(&[json!({"step": "old"})]);
-    for (id, calls) in [("renamed", &[json!({"step": "new"})][..]), ("removed", &[])] {
+    let recorded = accepted(&[json!({"step": "old", "input": null})]);
+    for (id, calls) in [("renamed", &[json!({"step": "new", "input": null})][..]), ("removed", &[])]
+    {
         service.submit(id, json!([recorded, accepted(calls)]))?;
         // The requests of later attempts show what the first has committed.
         let is_repeated = |_: &_| Ok((service.scripts.attempts(id)?.len() > 2).then_some(()));

@@ -7,110 +7,106 @@ use crate::durable::script_cluster::Scripts;
 /// Ends the first attempt, so that the script is replayed once.
 const REPLAY: &str = r#"[ "$DTASK_TASK_ATTEMPT" != 1 ] || exit 1"#;
 
-#[test]
-fn other_input_diverges_only_if_calls_share_a_name() -> Result<()> {
-    let scripts = Scripts::start(4)?;
-    let submit = |id: &str, call: &str, rows: &str| {
-        let script = format!("for row in {rows}; do dtask flow {call}; done; {REPLAY}");
-        scripts.submit(id, "--timeout 1h --secret-env PASSWORD=PASSWORD", &script)
-    };
-    let varying = "$DTASK_TASK_ATTEMPT last";
-    submit("step", "step pay -- true $row", varying)?;
-    submit("child", "start pay -- true $row", varying)?;
-    submit("loop", "loop pay --from $row -- dtask flow done", varying)?;
-    submit("any-step", "step pay --any-input -- true $row", varying)?;
-    submit("any-undo", "undo pay --any-input -- true $row", varying)?;
-    submit("single", "step pay -- true $row", "$DTASK_TASK_ATTEMPT")?;
-    submit("own", "step pay -- true $row", "$DTASK_TASK_REPORT $DTASK_TASK_DEADLINE $PASSWORD")?;
-    submit("alike", "step pay -- true", varying)?;
-    let deploy = "mkdir v$DTASK_TASK_ATTEMPT; cd v$DTASK_TASK_ATTEMPT";
-    scripts.submit("moved", "", &format!("{deploy}; seq 2 | dtask flow map each -- echo"))?;
-    for id in ["step", "child", "loop"] {
-        scripts.until(id, "diverged")?;
-    }
-    for id in ["any-step", "any-undo", "single", "own", "alike", "moved"] {
-        scripts.until(id, "succeeded")?;
-        let log = scripts.cli(&format!("task logs {id}"))?;
-        ensure!(log.contains("has another input") == (id == "single"), "{id}: {log}");
-        ensure!(log.contains("only by their order") == (id == "alike"), "{id}: {log}");
-        ensure!(!log.contains("***"), "{id}: {log}");
-    }
+/// Waits for a divergence whose error contains `error`, and compares the trace.
+fn diverges(scripts: &Scripts, id: &str, error: &str, trace: &[&str]) -> Result<()> {
+    scripts.diverges(id, error)?;
+    ensure!(scripts.trace(id) == trace, "{id}: {:?}", scripts.trace(id));
     Ok(())
 }
 
 #[test]
-fn list_that_shrinks_to_one_item_warns_however_the_item_is_passed() -> Result<()> {
+fn list_that_shrinks_diverges_however_the_row_is_passed() -> Result<()> {
     let scripts = Scripts::start(4)?;
-    let calls = [
-        ("variable", "ROW=$row dtask flow step pay -- printenv ROW"),
-        ("position", "n=$((n + 1)); ROW=$row dtask flow step pay-$n -- printenv ROW"),
-        ("directory", "mkdir -p $row; (cd $row; dtask flow step pay -- pwd)"),
-        ("pipe", "pay() { dtask flow step pay -- cat; }; echo $row | pay"),
-        ("slow-pipe", "(sleep 1; echo $row) | dtask flow step pay -- cat"),
-        ("file", r#"echo $row > "$TRACE.row"; dtask flow step pay -- cat < "$TRACE.row""#),
-        ("descriptor", r#"bash -c 'dtask flow step pay -- cat <(echo $0)' $row"#),
-        ("loop", "dtask flow loop pay -- sh -c 'dtask flow done' $row"),
-        ("hidden", r#"echo $row > "$TRACE.row"; dtask flow step pay -- cat "$TRACE.row""#),
-        // The step has its effect, and the replay would give its key to the next item.
-        ("started", r#"ROW=$row dtask flow step pay -- sh -c '[ $ROW = b ]'"#),
+    std::fs::write(scripts.0.folder().join("pay.sh"), r#"echo paid >> "${0%/*}/$TRACE""#)?;
+    let other = "another input";
+    let cases = [
+        ("argument", "dtask flow step pay -- $pay $row", other),
+        ("position", "n=$((n + 1)); dtask flow step pay-$n -- $pay $row", other),
+        ("named", "dtask flow step pay-$row -- $pay", "without reaching the recorded step `pay-a`"),
+        ("variable", "ROW=$row dtask flow step pay -- $pay", "exported variables (ROW, TRACE)"),
+        ("directory", "mkdir -p $row; (cd $row; dtask flow step pay -- $pay)", other),
+        ("pipe", "echo $row | dtask flow step pay --stdin -- $pay", "is standard input, and"),
+        ("long", "(seq 20000; echo $row) | dtask flow step pay --stdin -- $pay", other),
+        ("given", "dtask flow step pay --input $row -- $pay", "the value of --input"),
+        ("loop", r#"dtask flow loop pay -- sh -c "$pay; dtask flow done" $row"#, other),
+        ("state", r#"dtask flow loop pay --from $row -- sh -c "$pay; dtask flow done""#, other),
+        ("child", "dtask flow start pay -- true $row; $pay", other),
     ];
-    for (id, call) in calls {
-        // The second list makes the same call as the first.
-        for (suffix, later) in [("", "b"), ("-same", "a")] {
-            let rows = format!(r#"$([ "$DTASK_TASK_ATTEMPT" = 1 ] && echo a b || echo {later})"#);
-            let script = format!("for row in {rows}; do {call}; {REPLAY}; done");
-            scripts.submit(&format!("{id}{suffix}"), "--max-retries 1", &script)?;
-        }
-    }
-    let warns = |id: &str, status| -> Result<bool> {
-        scripts.until(id, status)?;
-        Ok(scripts.cli(&format!("task logs {id}"))?.contains("may get another call's result"))
+    let script = |call: &str, later: &str| {
+        let rows = format!(r#"$([ "$DTASK_TASK_ATTEMPT" = 1 ] && echo a b || echo {later})"#);
+        format!(r#"pay="sh $PWD/pay.sh"; for row in {rows}; do {call}; {REPLAY}; done"#)
     };
-    for (id, _) in calls {
-        ensure!(warns(id, "succeeded")?, "{id}");
+    for (id, call, _) in cases {
+        scripts.submit(id, "", &script(call, "b"))?;
     }
-    // Whether the writer of a pipe finishes in time depends on the load.
-    for id in ["variable", "position", "directory", "file", "loop"] {
-        ensure!(!warns(&format!("{id}-same"), "succeeded")?, "{id}");
+    scripts.submit("none", "", &script(cases[0].1, ""))?;
+    for (id, _, error) in cases {
+        diverges(&scripts, id, error, &["paid"])?;
     }
-    ensure!(!warns("started-same", "failed")?);
-    Ok(())
+    diverges(&scripts, "none", "returned without reaching", &["paid"])
 }
 
 #[test]
-fn loop_warns_about_a_list_that_each_replay_writes_again() -> Result<()> {
-    let scripts = Scripts::start(2)?;
-    for (id, writer) in [("plain", "date"), ("recorded", "dtask flow step list -- date")] {
-        let pay = r#"dtask flow loop pay -- sh -c 'dtask flow done' "$TRACE.rows""#;
-        scripts.submit(id, "", &format!(r#"{writer} > "$TRACE.rows"; {pay}; true"#))?;
-        scripts.until(id, "succeeded")?;
-        let log = scripts.cli(&format!("task logs {id}"))?;
-        ensure!(log.contains("may skip or repeat items") == (id == "plain"), "{id}: {log}");
+fn wrong_call_diverges_before_it_runs_until_a_deploy_repairs_it() -> Result<()> {
+    let scripts = Scripts::start(4)?;
+    let cases = [
+        ("rows", "seq 2 | while read row; do step $row; done", "add </dev/null"),
+        ("file", "step pay < file.sh", "--stdin"),
+        ("loop", "echo | dtask flow loop pay --input 1 -- dtask flow done", "add </dev/null"),
+        ("descriptor", "bash -c 'dtask flow step pay -- cat <(echo a)'", "reads /dev/fd/"),
+        ("option", "dtask flow step pay --retrys 3 -- true", "'--retrys'"),
+        ("unit", "dtask flow step pay --timeout 5 -- true", "without a unit"),
+        ("race", "dtask flow first a key --event go", "unexpected argument '--event'"),
+        ("child", "dtask flow call a --type t --env A=b", "--env: applies only to a command"),
+        ("timer", "timeout 600 dtask flow event go", "--timeout 5s"),
+        ("key", r#"dtask flow step pay -- echo "Key: $DTASK_IDEMPOTENCY_KEY""#, "outside a step"),
+        ("exported", "(export KEY=$DTASK_IDEMPOTENCY_KEY; step pay)", "outside a step"),
+    ];
+    for (id, script, _) in cases {
+        let undo = r#"dtask flow undo undo -- sh -c 'echo undone >> "$0"' "$TRACE""#;
+        scripts.submit(id, "--max-retries 0", &format!("{undo}; {script}; note continued"))?;
     }
-    Ok(())
+    // The step is still running when the call after it is refused.
+    let piped = r#"dtask flow step list -- sh -c 'touch in; sleep 0.3; echo list >> "$TRACE"' |
+        { until [ -e in ]; do sleep 0.02; done; dtask flow map each --tpye t; }"#;
+    scripts.submit("piped", "--max-retries 0", piped)?;
+    for (id, _, error) in cases {
+        diverges(&scripts, id, error, &[])?;
+        scripts.deploy(id, "dtask flow undo undo --any-input -- true; step pay")?;
+    }
+    diverges(&scripts, "piped", "'--tpye'", &["list"])?;
+    scripts.succeeds("option", &["pay"])
 }
 
 #[test]
-fn values_that_come_from_the_worker_cause_no_warning() -> Result<()> {
+fn replay_accepts_edits_in_a_step_and_values_that_come_from_the_attempt() -> Result<()> {
     let scripts = Scripts::start(1)?;
     let script = format!(
         r#"export PATH="$PATH:$PWD/bin" REPORT="$DTASK_TASK_REPORT" HEADER="Bearer $PASSWORD"
-        export SOCKET="$DTASK_TASK_FLOW" SAVED="$DTASK_TASK_SAVED"
-        dtask flow step read -- cat >> "$TRACE"; step next; {REPLAY}"#
+        dtask flow step read -- cat >> "$TRACE"
+        echo "echo edit-$DTASK_TASK_ATTEMPT" > body.sh
+        note "$(dtask flow step edited -- sh body.sh "$DTASK_TASK_DEADLINE")"
+        mkdir v$DTASK_TASK_ATTEMPT; rm -f current; ln -s v$DTASK_TASK_ATTEMPT current
+        (cd current; dtask flow step linked -- true; dtask flow start each -- true)
+        seq 2 | while read row; do step row-$row < /dev/null; done
+        lines=$(bash -o pipefail -c 'seq 100000 | dtask flow step count --stdin -- wc -l')
+        dtask flow step list -- echo $lines | dtask flow step copy --stdin -- cat >> "$TRACE"
+        export NOW=$DTASK_TASK_ATTEMPT
+        dtask flow step given --input 7 -- echo $NOW >> "$TRACE"
+        echo $NOW | dtask flow step any --any-input -- cat >> "$TRACE"
+        {REPLAY}"#
     );
-    scripts.deploy("own", &script)?;
+    scripts.deploy("own", &format!("set -e; {script}"))?;
     let payload = serde_json::json!({
         "argv": ["sh", "own.sh"],
         "cwd": scripts.0.folder(),
         "stdin": "payload\n",
         "secret_env": {"PASSWORD": "PASSWORD"},
     });
-    scripts
-        .cli(&format!("submit exec --id own --durable --backoff-base 10ms --payload {payload}"))?;
-    scripts.succeeds("own", &["payload", "next", "payload"])?;
-    let log = scripts.cli("task logs own")?;
-    ensure!(!log.contains("[dtask:"), "{log}");
-    Ok(())
+    let options = "--durable --backoff-base 10ms --timeout 1h";
+    scripts.cli(&format!("submit exec --id own {options} --payload {payload}"))?;
+    let (before, after) = (["payload", "edit-1"], ["100000", "1", "1"]);
+    scripts.succeeds("own", &[&before[..], &["row-1", "row-2"], &after, &before, &after].concat())
 }
 
 #[test]
@@ -122,24 +118,6 @@ fn child_with_text_keeps_the_quotes_of_its_output() -> Result<()> {
         printf '%s\n' "$one" "$each" >> "$TRACE""#;
     scripts.submit("text", "", script)?;
     scripts.succeeds("text", &[r#""x""#, r#""\"x\"""#])
-}
-
-#[test]
-fn replay_drains_a_pipe_unless_the_script_still_reads_it() -> Result<()> {
-    let scripts = Scripts::start(2)?;
-    let pipefail = |line: &str| format!("bash -o pipefail -c 'seq 100000 | {line}' || exit");
-    let script = [
-        &*pipefail("dtask flow step direct -- wc -l"),
-        &*pipefail("(dtask flow step nested --stdin -- wc -l; true)"),
-        "yes | dtask flow step endless -- head -1",
-        "seq 3 | while read row; do step row-$row; done",
-        REPLAY,
-    ];
-    scripts.submit("pipes", "", &script.join("\n"))?;
-    let unread = pipefail("(dtask flow step nested -- wc -l; true)");
-    scripts.submit("unread", "--max-retries 1", &format!("{unread}; {REPLAY}"))?;
-    scripts.succeeds("pipes", &["row-1", "row-2", "row-3"])?;
-    scripts.fails("unread", "give that step --stdin").map(drop)
 }
 
 #[test]

@@ -106,6 +106,17 @@ impl Scripts {
         Ok(last)
     }
 
+    /// Waits for a task to diverge with an error that contains `error`.
+    pub(crate) fn diverges(&self, id: &str, error: &str) -> Result<()> {
+        self.until(id, "diverged")?;
+        let last = self.0.until(&format!("{id} has a divergence"), PATIENCE, |_| {
+            let errors = self.attempts(id)?.into_iter().map(|it| it["error"].to_string());
+            Ok(errors.rev().find(|it| it.contains("DIVERGED")))
+        })?;
+        ensure!(last.contains(error) && !last.contains(SECRET), "{id}: {last}");
+        Ok(())
+    }
+
     /// Waits for a task to succeed, and compares its trace.
     pub(crate) fn succeeds(&self, id: &str, expected: &[&str]) -> Result<()> {
         self.until(id, "succeeded")?;

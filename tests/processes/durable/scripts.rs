@@ -129,7 +129,7 @@ fn failed_call_ends_the_attempt_whatever_the_script_does_next() -> Result<()> {
         (&step("yes"), "RESULT_TOO_LARGE", None, 1),
         (recorded, "the step `a` failed: exit code 3", Some(3), 1),
         ("dtask flow event go --timeout 1ms || exit", "event `go` timed out", Some(7), 2),
-        ("dtask flow step a true", "unexpected argument 'true'", None, 1),
+        (&step("dtask flow id --al"), "unexpected argument '--al'", None, 1),
         ("dtask flow done", "outside a loop", None, 1),
         ("dtask flow loop l -- printf 'a\\0'", "contains a NUL byte", None, 1),
         (&beside("step a"), "calls must not overlap", None, 1),

@@ -8,7 +8,7 @@ use crate::durable::script_cluster::{PATIENCE, Scripts};
 #[test]
 fn step_has_its_own_retries_and_timeout() -> Result<()> {
     let scripts = Scripts::start(4)?;
-    let tries = r#"echo row | dtask flow step load --retries 2 --retry-delay 0s -- \
+    let tries = r#"echo row | dtask flow step load --stdin --retries 2 --retry-delay 0s -- \
             sh -c 'cat >> "$TRACE"; exit 3'
         note "caught $?""#;
     scripts.submit("tries", "--max-retries 0", tries)?;
@@ -23,14 +23,14 @@ fn step_has_its_own_retries_and_timeout() -> Result<()> {
         note "caught $?") | cat"#;
     scripts.submit("slow", "--max-retries 0", slow)?;
     scripts.submit("plain", "--max-retries 0", "dtask flow step a --timeout 1ms -- sleep 600")?;
-    scripts.submit("wrapped", "", "timeout 600 dtask flow event go; true")?;
+    let restarted = tries.replace("--stdin", "--any-input");
+    scripts.submit("restarted", "--max-retries 0", &restarted)?;
 
     scripts.succeeds("tries", &["row", "row", "row", "caught 3"])?;
     scripts.succeeds("named", &["try", "try", "caught"])?;
     scripts.succeeds("slow", &["caught 124"])?;
     scripts.fails("plain", "timed out after 1ms")?;
-    scripts.until("wrapped", "event")?;
-    ensure!(scripts.cli("task logs wrapped")?.contains("does not limit the wait `go`"));
+    scripts.succeeds("restarted", &["row", "row", "row", "caught 3"])?;
     Ok(())
 }
 

@@ -3,7 +3,6 @@
 
 mod body;
 mod children;
-mod hidden_item;
 mod input;
 mod key;
 mod step;
@@ -22,8 +21,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::body::{body, run_body};
 use self::children::ChildCommand;
-pub use self::hidden_item::scan_script;
-use self::step::StepArgs;
+use self::input::InputArgs;
+use self::step::{Step, StepArgs};
 use crate::block_on;
 use crate::failure::{Failure, code};
 use crate::show::out;
@@ -32,6 +31,21 @@ use crate::show::out;
 const DEPTH_VARIABLE: &str = "DTASK_TASK_FLOW_DEPTH";
 /// The exit code of a process that SIGTERM has ended.
 const TERMINATED: u8 = code::SIGNAL + 15;
+
+/// Ends the attempt instead of making a call.
+enum Stop {
+    /// The script has made the call wrongly. The run diverges, so that a deploy can repair it.
+    Refuse(Failure),
+    Fail(Failure),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        // A divergence inside a step would repeat the step's effect every minute.
+        let is_wrong_call = failure.code == code::USAGE && !key::is_in_step();
+        if is_wrong_call { Self::Refuse(failure) } else { Self::Fail(failure) }
+    }
+}
 
 /// `dtask flow`
 #[derive(Debug, Subcommand)]
@@ -42,18 +56,21 @@ pub(crate) enum FlowCommand {
     /// command. The output can have up to 4 MiB, and secrets in it are replaced by ***. Standard
     /// error is not recorded.
     ///
-    /// A replay compares the command and its arguments. A difference is logged, and the run diverges
-    /// if several steps have this name. It only logs a difference in the step's surroundings: the
-    /// variables that the script has exported, the directory and standard input.
+    /// A replay compares the command, the variables that the script has exported and the directory,
+    /// and any difference makes the run diverge. So does a pipe or a file on standard input, other
+    /// than the task's own input. Add </dev/null if the command does not read it, as in a `while
+    /// read` loop, and otherwise pass --stdin.
     ///
     /// If the command fails, the script is killed and the attempt fails with the command's exit
     /// code. A retry, or a crash before the output is recorded, runs the command again with the
-    /// same DTASK_IDEMPOTENCY_KEY. Only the command has that variable, so the script cannot pass it
-    /// as an argument.
+    /// same DTASK_IDEMPOTENCY_KEY. Only the command has that key. If the script expands the
+    /// variable into a call, the run diverges.
     #[command(after_help = "Examples:
   image=$(dtask flow step build -- ./build.sh)
   dtask flow step deploy -- ./deploy.sh \"$image\"
   dtask flow step fetch --retries 5 --timeout 30s -- ./fetch.sh
+  dtask flow step pay --input \"$invoice\" -- ./pay.sh \"$invoice\" --log \"$(mktemp)\"
+  echo \"$rows\" | dtask flow step load --stdin -- ./load.sh
   dtask flow step verify --record-failure -- ./verify.sh || dtask flow step revert -- ./revert.sh")]
     Step(StepArgs),
     /// Wait for some time without using a worker's slot
@@ -100,6 +117,8 @@ pub(crate) enum FlowCommand {
     /// standard output, without final newlines, is the next state (up to 64 KiB), so capture or
     /// redirect the output of its steps. If it has called `dtask flow done`, its output is instead
     /// the loop's result, which is printed. If it fails, the loop exits with its code.
+    ///
+    /// A replay compares the loop as it does a step, and --from counts as a part of the command.
     #[command(after_help = "Examples:
   dtask flow loop month --from 1 -- ./bill-month.sh")]
     Loop {
@@ -108,9 +127,8 @@ pub(crate) enum FlowCommand {
         /// State of the first iteration (default: empty)
         #[arg(long, value_name = "STATE", allow_negative_numbers = true)]
         from: Option<OsString>,
-        /// Do not compare --from, the command and its surroundings in a replay
-        #[arg(long)]
-        any_input: bool,
+        #[command(flatten)]
+        input: InputArgs,
         /// Command and arguments to run for each iteration
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
@@ -140,15 +158,19 @@ impl FlowCommand {
                     "if a durable script clears its environment, keep {SOCKET_VARIABLE}*"
                 ))
         })?;
-        // Before connecting, so that an earlier call in a pipeline can finish writing a map's input.
-        let operation = self.operation();
+        // Before connecting, so that an earlier call in a pipeline can finish writing its output.
+        let prepared = self.prepare();
         let failure = match Channel::connect(Path::new(&socket)).await {
-            Ok(mut channel) => match self.call(operation, &mut channel).await {
-                Err(failure) if !failure.message.is_empty() => {
-                    return Err(abort(Some(channel), failure).await);
-                }
-                answered => return answered,
-            },
+            Ok(mut channel) => {
+                let stop = match prepared {
+                    Ok((operation, step)) => match self.call(operation, step, &mut channel).await {
+                        Err(failure) if !failure.message.is_empty() => Stop::Fail(failure),
+                        answered => return answered,
+                    },
+                    Err(stop) => stop,
+                };
+                return Err(abort(Some(channel), stop).await);
+            }
             Err(error) => {
                 let message = format!(
                     "cannot connect to the worker at {}: {error}; run `dtask flow` as the worker's \
@@ -158,19 +180,22 @@ impl FlowCommand {
                 Failure::new(code::UNREACHABLE, message)
             }
         };
-        Err(if let Self::Changed { .. } = self { abort(None, failure).await } else { failure })
+        Err(if let Self::Changed { .. } = self {
+            abort(None, Stop::Fail(failure)).await
+        } else {
+            failure
+        })
     }
 
     /// Makes the call. A failure without a message is its answer, and any other is an error.
     async fn call(
         &self,
-        operation: Result<Operation, Failure>,
+        operation: Operation,
+        step: Option<Step<'_>>,
         channel: &mut Channel,
     ) -> Result<(), Failure> {
         let depth = std::env::var(DEPTH_VARIABLE).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
-        let operation = operation?;
-        let is_under_timeout = operation.is_wait() && parent_is("timeout");
-        let mut request = Request::Begin { depth, operation, is_under_timeout };
+        let mut request = Request::Begin { depth, operation };
         let mut data = Vec::new();
         // SIGTERM takes effect only after a body has exited, which needs its pipes to clean up.
         let mut terminate = signal(SignalKind::terminate()).map_err(|error| {
@@ -188,62 +213,62 @@ impl FlowCommand {
             };
             let text = OsStr::from_bytes(&value);
             let has_run = !matches!(request, Request::Begin { .. });
-            match (&reply, self) {
-                (Reply::Exit(_), Self::Step(step)) if step.stdin => input::drain(u64::MAX),
-                (Reply::Exit(_), Self::Step(_) | Self::Loop { .. }) if !has_run => {
-                    input::drain_own_pipe()
-                }
-                _ => {}
-            }
-            (request, data) = match (reply, self) {
-                (Reply::Exit(0), _) => return out::raw(&value),
-                (Reply::Exit(code), _) => {
+            (request, data) = match (reply, self, &step) {
+                (Reply::Exit(0), ..) => return out::raw(&value),
+                (Reply::Exit(code), ..) => {
                     if !value.is_empty() {
                         out::note(&text.to_string_lossy());
                     }
                     return Err(Failure::quiet(code));
                 }
                 // Only a replay of the script can give the next try the same standard input.
-                (Reply::RunStep, _) if has_run && input::is_consumable() => {
+                (Reply::RunStep, _, Some(step)) if has_run && !step.can_repeat() => {
                     (Request::Restart, Vec::new())
                 }
-                (Reply::RunStep, Self::Step(step)) => step.run(text).await?,
-                (Reply::Iterate { is_first }, Self::Loop { name, from, command, .. }) => {
+                (Reply::RunStep, _, Some(step)) => step.run(text).await?,
+                (Reply::Iterate { is_first }, Self::Loop { name, from, command, .. }, _) => {
                     let state = if is_first { from.as_deref().unwrap_or_default() } else { text };
                     let mut body = body(command);
                     body.env("DTASK_STATE", state).env(DEPTH_VARIABLE, (depth + 1).to_string());
                     let (code, output) = run_body(name, body, None).await?;
                     (Request::Exited { code, record_failure: false }, output)
                 }
-                (Reply::RunStep | Reply::Iterate { .. }, _) => {
+                (Reply::RunStep | Reply::Iterate { .. }, ..) => {
                     return Err(disconnected(io::ErrorKind::InvalidData.into()));
                 }
             };
         }
     }
 
-    fn operation(&self) -> Result<Operation, Failure> {
-        Ok(match self {
-            Self::Step(step) => step.operation(),
+    fn prepare(&self) -> Result<(Operation, Option<Step<'_>>), Stop> {
+        key::check_process()?;
+        let operation = match self {
+            Self::Step(step) => return step.prepare().map(|(it, step)| (it, Some(step))),
             Self::Sleep { name, duration } => Operation::Sleep {
                 name: name.clone(),
-                ms: parse_duration_ms("duration", duration)?,
+                ms: parse_duration_ms("duration", duration).map_err(Failure::from)?,
             },
             Self::Event { name, timeout } => {
                 let timeout_ms = optional_ms("--timeout", timeout.as_deref())?;
                 Operation::Event { name: name.clone(), timeout_ms }
             }
             Self::Changed { name } => Operation::Changed { name: name.clone() },
-            Self::Loop { name, from, any_input, command } => {
-                let input = (!any_input).then(|| input::compared(from.as_slice()));
-                let surroundings = (!any_input).then(|| input::surroundings(command, true));
-                let list = (!any_input).then(|| hidden_item::list_of(name, command)).flatten();
-                Operation::Loop { name: name.clone(), input, list, surroundings }
+            Self::Loop { name, from, input, command } => {
+                let input =
+                    input.collect(command, Some(from.as_deref().unwrap_or_default()), None)?;
+                Operation::Loop { name: name.clone(), input }
             }
             Self::Replaying => Operation::Replaying,
             Self::Done => Operation::Done,
             Self::Child(command) => command.operation()?,
-        })
+        };
+        if operation.is_wait() && parent_is("timeout") {
+            let message = "`timeout` cannot limit a wait, because a wait ends the script";
+            let hint =
+                "use dtask flow event NAME --timeout 5s, or the --timeout of `dtask flow first`";
+            return Err(Failure::usage(message).hint(hint).into());
+        }
+        Ok((operation, None))
     }
 }
 
@@ -254,17 +279,21 @@ pub(crate) fn halt_attempt(failure: Failure) -> Failure {
     let Some(socket) = socket else { return failure };
     let aborted = block_on(async {
         let channel = Channel::connect(Path::new(&socket)).await.ok()?;
-        Some(abort(Some(channel), failure.clone()).await)
+        Some(abort(Some(channel), failure.clone().into()).await)
     });
     aborted.ok().flatten().unwrap_or(failure)
 }
 
-/// Has the worker fail the attempt and kill the script. If the worker is unreachable, or the script
+/// Has the worker end the attempt and kill the script. If the worker is unreachable, or the script
 /// has left the attempt's process group, this process kills its own group.
-async fn abort(channel: Option<Channel>, failure: Failure) -> Failure {
+async fn abort(channel: Option<Channel>, stop: Stop) -> Failure {
+    let (request, failure) = match stop {
+        Stop::Refuse(failure) => (Request::Refuse, failure),
+        Stop::Fail(failure) => (Request::Abort { retryable: failure.code != code::USAGE }, failure),
+    };
     out::note(&failure.to_string());
-    let request = Request::Abort { retryable: failure.code != code::USAGE };
-    let error = format!("`dtask flow` failed: {}", failure.message);
+    let separator = if failure.hint.is_empty() { "" } else { "; " };
+    let error = format!("`dtask flow` failed: {}{separator}{}", failure.message, failure.hint);
     if let Some(mut channel) = channel
         && channel.send(&request, error.as_bytes()).await.is_ok()
     {

@@ -26,7 +26,6 @@ mod flow;
 mod journal;
 mod send;
 
-pub use flow::scan_script;
 pub(crate) use flow::{FlowCommand, halt_attempt};
 pub(crate) use journal::{has_journal, note_reused, show_journal};
 pub(crate) use send::SendArgs;

@@ -11,7 +11,6 @@ mod kill_timer;
 #[cfg(target_os = "linux")]
 mod linux;
 pub mod members;
-mod peek;
 mod posix;
 pub mod relatives;
 #[cfg(test)]
@@ -28,7 +27,6 @@ use dtask_core::time::Instant;
 pub use children::{open_shared_pipe, own_program, share_pipe};
 pub use exit::ExitWatch;
 pub use kill_timer::KillTimer;
-pub use peek::peek_stdin;
 use posix::{LEASE_CLOCK, instant};
 
 /// The environment variable and value that select the portable implementation on Linux.

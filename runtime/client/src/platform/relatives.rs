@@ -16,25 +16,6 @@ pub fn parent_is(program: &str) -> bool {
             .is_ok_and(|name| name.trim_end() == program)
 }
 
-/// The parent's arguments after its program, or nothing if they are unknown.
-pub fn parent_arguments() -> Vec<String> {
-    let line = (!is_portable()).then(|| fs::read(format!("/proc/{}/cmdline", parent_id())).ok());
-    let line = line.flatten().unwrap_or_default();
-    String::from_utf8_lossy(&line).split_terminator('\0').skip(1).map(str::to_owned).collect()
-}
-
-/// Whether standard input is known to be an anonymous pipe that the parent does not have open.
-pub fn has_own_input_pipe() -> bool {
-    if is_portable() {
-        return false;
-    }
-    let Ok(input) = fs::read_link("/proc/self/fd/0") else { return false };
-    let is_other = |file: fs::DirEntry| fs::read_link(file.path()).is_ok_and(|it| it != input);
-    input.to_string_lossy().starts_with("pipe:")
-        && fs::read_dir(format!("/proc/{}/fd", parent_id()))
-            .is_ok_and(|mut files| files.all(|file| file.is_ok_and(is_other)))
-}
-
 /// Those of `roots` that are still running, followed by their descendants, parents first.
 pub fn with_descendants(roots: &[Pid]) -> io::Result<Vec<Pid>> {
     let mut others = Vec::from_iter(listing()?.lines().filter_map(Process::parse));

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 const TAIL_BYTES: usize = 8 << 10;
 /// The line appears in lists and notifications, so it is cut to this length.
 const LINE_CHARS_MAX: usize = 200;
-/// The prefixes of lines that language runtimes print after every error message.
-const TRAILERS: [&str; 2] = ["Node.js v", "note: run with `RUST_BACKTRACE"];
+/// The prefixes of lines that language runtimes, git and `dtask` print after an error message.
+const TRAILERS: [&str; 3] = ["Node.js v", "hint: ", "note: run with `RUST_BACKTRACE"];
 
 /// The end of a command's stderr.
 #[derive(Debug, Default)]
@@ -81,6 +81,8 @@ mod tests {
         assert_eq!(last_line(&[properties]).as_deref(), Some("Error: ENOENT"));
         let usage = b"ls: unrecognized option\nTry 'ls --help' for more information.\n";
         assert_eq!(last_line(&[usage]).as_deref(), Some("ls: unrecognized option"));
+        let hinted = b"error: not durable\nhint: keep the variable\n";
+        assert_eq!(last_line(&[hinted]).as_deref(), Some("error: not durable"));
         let java = b"Caused by: Timeout\n\tat A.b(A.java:1)\n\t... 3 more\n";
         assert_eq!(last_line(&[java]).as_deref(), Some("Caused by: Timeout"));
         assert_eq!(last_line(&[b"at least 1 failed"]).as_deref(), Some("at least 1 failed"));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
@@ -218,8 +219,8 @@ impl ProcessSpec {
                 return HandlerExit::failure(text, true);
             }
         };
-        let mut group = match self.start() {
-            Ok(group) => group,
+        let (mut group, input_inode) = match self.start() {
+            Ok(started) => started,
             Err(error) => return not_started(&self.argv[0], self.cwd.as_deref(), &error),
         };
         if self.attached {
@@ -228,7 +229,7 @@ impl ProcessSpec {
         events.started().await;
         let child = group.child();
         if let Some(flow) = &mut flow {
-            flow.started(&self.env, child.stdin.as_ref());
+            flow.started(&self.env, input_inode);
         }
         let stdin = write_stdin(child.stdin.take(), std::mem::take(&mut self.stdin));
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
@@ -329,7 +330,11 @@ impl ProcessSpec {
         }
     }
 
-    fn start(&self) -> io::Result<ProcessGroup> {
+    /// Also returns the inode of the process's end of its input pipe. On macOS, each end has its own.
+    fn start(&self) -> io::Result<(ProcessGroup, Option<u64>)> {
+        let (reader, writer) = (!self.stdin.is_empty()).then(io::pipe).transpose()?.unzip();
+        let inode = reader.as_ref().map(rustix::fs::fstat).transpose()?.map(|it| it.st_ino);
+        let writer = writer.map(|it| ChildStdin::from_std(OwnedFd::from(it).into())).transpose()?;
         let mut command = match &self.watchdog {
             Some(watchdog) => watchdog.launcher(&self.argv, self.memory),
             None => {
@@ -342,13 +347,15 @@ impl ProcessSpec {
         command
             .env_clear()
             .envs(&self.env)
-            .stdin(if self.stdin.is_empty() { Stdio::null() } else { Stdio::piped() })
+            .stdin(reader.map_or_else(Stdio::null, Stdio::from))
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         if let Some(cwd) = &self.cwd {
             command.current_dir(cwd);
         }
-        ProcessGroup::spawn(&mut command, self.watchdog.clone())
+        let mut group = ProcessGroup::spawn(&mut command, self.watchdog.clone())?;
+        group.child().stdin = writer;
+        Ok((group, inode))
     }
 }
 

@@ -7,12 +7,10 @@ use dtask_client::api::exec::EXEC;
 use dtask_proto::v1;
 use dtask_worker::flow_wire::{Operation, Task, TaskInput};
 
-use super::key::{self, KEY_VARIABLE};
-use super::optional_ms;
+use super::{Stop, optional_ms};
 use crate::failure::Failure;
 use crate::files::input;
 use crate::help::SCHEDULE;
-use crate::show::out;
 use crate::task::options::{self, SpecOptions};
 
 /// Separates the tasks of `dtask flow first`.
@@ -28,7 +26,7 @@ pub(crate) enum ChildCommand {
     /// quotes. A task that contains the value of a secret is refused, so use --secret-env.
     ///
     /// A child has no DTASK_IDEMPOTENCY_KEY, and gets a new id in a manual retry of the run. Pass it
-    /// a key as an argument, for example from `dtask flow step uuid -- uuidgen`.
+    /// a key as an argument, for example from `dtask flow step uuid --any-input -- uuidgen`.
     ///
     /// Exits with status 1 if the child has failed after its own retries, or was cancelled. If the
     /// script then exits with status 1, the run fails without a retry.
@@ -130,8 +128,8 @@ pub(crate) struct ChildArgs {
     /// Input for the handler of --type: text, @FILE to read a file, or `-` to read standard input
     #[arg(long, value_name = "TEXT|@FILE|-", conflicts_with = "command")]
     payload: Option<String>,
-    /// Do not compare the type, payload or command in a replay. Otherwise a difference is logged,
-    /// and the run diverges if several calls have this name or a child's type differs
+    /// Do not compare the type, payload or command in a replay. Otherwise a difference makes the
+    /// run diverge
     #[arg(long)]
     any_input: bool,
     #[command(flatten)]
@@ -182,7 +180,7 @@ fn for_child(arg: Arg) -> Arg {
 
 impl ChildCommand {
     /// Reads all of standard input if the call uses it.
-    pub(super) fn operation(&self) -> Result<Operation, Failure> {
+    pub(super) fn operation(&self) -> Result<Operation, Stop> {
         Ok(match self {
             Self::Call(it) => Operation::Call { name: it.call.clone(), task: it.task()? },
             Self::Start(it) => Operation::Start { name: it.call.clone(), task: it.task()? },
@@ -191,7 +189,8 @@ impl ChildCommand {
             Self::Id { handle } => Operation::Id { handle: handle.clone() },
             Self::Release { name } => Operation::Release { name: name.clone() },
             Self::Map(it) => {
-                let text = input::read_text(Path::new("-")).map_err(Failure::usage)?;
+                let text =
+                    input::read_text(Path::new("-")).map_err(Failure::usage).map_err(Stop::Fail)?;
                 let lines =
                     Vec::from_iter(text.split('\n').filter(|it| !it.is_empty()).map(String::from));
                 let task = it.task.build(Vec::new())?;
@@ -211,7 +210,7 @@ impl ChildCommand {
 }
 
 /// Parses one task of a race, and returns it with its key. `words` is not empty.
-fn candidate(words: &[String], any_input: bool) -> Result<(Box<str>, Task), Failure> {
+fn candidate(words: &[String], any_input: bool) -> Result<(Box<str>, Task), Stop> {
     let mut parsed =
         ChildArgs::try_parse_from([&[String::new()], words].concat()).map_err(|error| {
             Failure::usage(format!(
@@ -226,8 +225,9 @@ fn candidate(words: &[String], any_input: bool) -> Result<(Box<str>, Task), Fail
 }
 
 impl ChildArgs {
-    fn task(&self) -> Result<Task, Failure> {
-        let payload = self.payload.as_deref().map(options::payload).transpose()?;
+    fn task(&self) -> Result<Task, Stop> {
+        let payload =
+            self.payload.as_deref().map(options::payload).transpose().map_err(Stop::Fail)?;
         let mut task = self.task.build(payload.unwrap_or_default().into())?;
         task.any_input = self.any_input;
         Ok(task)
@@ -245,13 +245,6 @@ impl TaskArgs {
             (Some(_), None) => TaskInput::Payload(payload),
             (None, _) => {
                 let mut payload = self.options.exec_payload(&self.command)?;
-                if !self.options.spec(crate::now())?.durable && key::is_named_in(&self.command) {
-                    out::note(&format!(
-                        "warning: `{}` names {KEY_VARIABLE}, which only a step has; pass a child or \
-                         a compensation its key as an argument",
-                        self.command[0]
-                    ));
-                }
                 if self.text {
                     payload.insert("text".to_owned(), true.into());
                 }

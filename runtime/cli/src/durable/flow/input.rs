@@ -1,80 +1,127 @@
-//! The input of a step or a loop: the data that a replay compares, and standard input.
+//! Collects the input of a step or a loop, which the worker compares in a replay.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Read as _};
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::FileTypeExt as _;
-use std::sync::mpsc;
-use std::time::Duration;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
 
-use dtask_client::platform::peek_stdin;
-use dtask_client::platform::relatives::has_own_input_pipe;
+use clap::Args;
 use dtask_core::spec::durable::Fingerprint;
-use dtask_worker::flow_wire::{SOCKET_VARIABLE, Surroundings};
+use dtask_worker::flow_wire::{Compared, Input, SOCKET_VARIABLE, Stdin};
 
-/// A pipe from `yes` or `tail -f` never ends, so only --stdin reads beyond these limits.
-const DRAIN_BYTES_MAX: u64 = 16 << 20;
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
-const SENT_BYTES_MAX: usize = 4 << 10;
+use super::{Stop, key};
+use crate::failure::{Failure, code};
 
-/// Joins arguments, without the paths and the deadline that differ in each attempt. The attempt's
-/// number and fencing token remain, because they look like any other number.
-pub(super) fn compared(words: &[impl AsRef<OsStr>]) -> Vec<u8> {
-    let [saved, socket, deadline] = ["DTASK_TASK_SAVED", SOCKET_VARIABLE, "DTASK_TASK_DEADLINE"]
-        .map(|name| std::env::var(name).unwrap_or_default());
-    let directory = socket.rsplit_once('/').unwrap_or_default().0;
-    // Until there is a checkpoint, its path is /dev/null.
-    let varying = [(&*saved, "/dev/null"), (directory, ""), (&*deadline, "")];
-    let stable = |word: &OsStr| {
-        let Some(text) = word.to_str() else { return word.as_bytes().to_vec() };
-        let present = varying.into_iter().filter(|(value, _)| !value.is_empty());
-        present.fold(text.to_owned(), |text, (value, by)| text.replace(value, by)).into_bytes()
-    };
-    Vec::from_iter(words.iter().map(|word| stable(word.as_ref()))).join(&0_u8)
+/// `--stdin` copies the data to the worker's disk, which a pipe from `yes` would fill.
+const STDIN_BYTES_MAX: u64 = 4 << 30;
+/// The worker gets this much of standard input, to mask a secret in it, and hashes of the rest.
+const CHUNK_BYTES: u64 = 64 << 10;
+
+#[derive(Args, Debug)]
+pub(crate) struct InputArgs {
+    /// Compare this value in a replay, instead of the command, the exported variables and the
+    /// directory. It must identify all data that the command gets from the script
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    input: Option<OsString>,
+    /// Compare nothing in a replay, and accept any standard input
+    #[arg(long, conflicts_with = "input")]
+    any_input: bool,
 }
 
-/// The surroundings of a call whose body is `command`. A step compares that as its input instead.
-pub(super) fn surroundings(command: &[OsString], is_loop: bool) -> Surroundings {
-    let text = |it: OsString| it.to_string_lossy().into_owned();
-    // A shell passes `<(echo $row)` as such a path.
-    let has_other_pipe = command.iter().any(|it| it.to_string_lossy().contains("/dev/fd/"));
-    Surroundings {
-        variables: std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect(),
-        directory: text(std::env::current_dir().unwrap_or_default().into()),
-        stdin: peek_stdin().map(shortened),
-        stdin_inode: rustix::fs::fstat(io::stdin()).map_or(0, |it| it.st_ino),
-        has_other_pipe,
-        command: if is_loop { compared(command) } else { Vec::new() },
+impl InputArgs {
+    /// `state` is the initial state of a loop, and `stdin` identifies the data of `--stdin`.
+    pub(super) fn collect(
+        &self,
+        command: &[OsString],
+        state: Option<&OsStr>,
+        stdin: Option<Vec<u8>>,
+    ) -> Result<Input, Stop> {
+        // A call inside a step fails as an overlap, whatever its input is.
+        if self.any_input || key::is_in_step() {
+            return Ok(Input::default());
+        }
+        let stdin = stdin.map_or_else(unread_stdin, Stdin::Read);
+        if let Some(value) = &self.input {
+            let compared = Compared::Given(value.as_bytes().into());
+            return Ok(Input { earlier: None, compared: Some((compared, stdin)) });
+        }
+        if let Some(path) = command.iter().find_map(|word| readable_descriptor(word)) {
+            let message = format!("the command reads {path}, which a replay cannot compare");
+            let hint = "instead of <(COMMAND), pass the data as an argument, or write COMMAND | \
+                        dtask flow step NAME --stdin -- ...";
+            return Err(Failure::usage(message).hint(hint).into());
+        }
+        let command = Vec::from_iter(command.iter().map(|word| word.as_bytes())).join(&0);
+        let state = state.map(|it| it.as_bytes().to_vec());
+        let bytes = OsString::into_encoded_bytes;
+        let compared = Compared::Implicit {
+            command: command.clone(),
+            state: state.clone().unwrap_or_default(),
+            variables: std::env::vars_os().map(|(name, it)| (bytes(name), bytes(it))).collect(),
+            directory: bytes(directory().into()),
+        };
+        Ok(Input { earlier: state.or(Some(command)), compared: Some((compared, stdin)) })
     }
 }
 
-/// Replaces long data with its hash. The worker needs short data whole, to mask a secret in it.
-fn shortened(data: Vec<u8>) -> Vec<u8> {
-    if data.len() <= SENT_BYTES_MAX {
-        return data;
-    }
-    Fingerprint::of_input(&data).bits().to_be_bytes().into()
+/// The current directory as the shell names it, so that a deploy can move a symbolic link.
+fn directory() -> PathBuf {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    let named = std::env::var_os("PWD").map(PathBuf::from);
+    let named = named.filter(|it| it.is_absolute() && identity(it) == identity(Path::new(".")));
+    named.unwrap_or_else(|| std::env::current_dir().unwrap_or_default())
 }
 
-/// Discards up to `bytes` of standard input, so that its writer does not get SIGPIPE.
-pub(super) fn drain(bytes: u64) {
-    let _nothing_to_read = io::copy(&mut io::stdin().take(bytes), &mut io::sink());
+/// The path in `word` of a descriptor that is open for reading, as a shell passes `<(echo $row)`.
+fn readable_descriptor(word: &OsStr) -> Option<String> {
+    let word = word.to_string_lossy();
+    ["/dev/fd/", "/proc/self/fd/"].into_iter().find_map(|directory| {
+        let rest = word.split_once(directory)?.1;
+        let number: u32 = rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()?;
+        let path = format!("{directory}{number}");
+        let is_readable = fs::symlink_metadata(&path).ok()?.mode() & 0o400 != 0;
+        (number > 2 && is_readable).then_some(path)
+    })
 }
 
-/// Drains a pipe that leads only to this call. A pipe that the calling shell also has may hold the
-/// next lines of a `while read` loop.
-pub(super) fn drain_own_pipe() {
-    if has_own_input_pipe() {
-        let (done, drained) = mpsc::channel::<()>();
-        let _ends_with_the_process = std::thread::Builder::new().spawn(move || {
-            drain(DRAIN_BYTES_MAX);
-            drop(done);
-        });
-        let _ended_or_slow = drained.recv_timeout(DRAIN_TIME_MAX);
+fn unread_stdin() -> Stdin {
+    match rustix::fs::fstat(io::stdin()) {
+        Ok(status) if is_consumable() => Stdin::Unread { inode: status.st_ino },
+        _ => Stdin::Empty,
     }
 }
 
 /// Whether a command can use up standard input, unlike a device such as /dev/null.
 pub(super) fn is_consumable() -> bool {
-    !std::fs::metadata("/dev/stdin").is_ok_and(|it| it.file_type().is_char_device())
+    !fs::metadata("/dev/stdin").is_ok_and(|it| it.file_type().is_char_device())
+}
+
+/// Copies standard input to a file without a name. Also returns the bytes that identify the data.
+pub(super) fn copy_stdin() -> Result<(File, Vec<u8>), Stop> {
+    let failed = |error: io::Error| {
+        let message = format!("cannot copy standard input to the worker's TMPDIR: {error}");
+        Stop::Fail(Failure::new(code::REFUSED, message))
+    };
+    let socket = PathBuf::from(std::env::var_os(SOCKET_VARIABLE).unwrap_or_default());
+    let path = socket.with_file_name(uuid::Uuid::new_v4().to_string());
+    let mut file = File::create_new(&path).map_err(failed)?;
+    fs::remove_file(path).map_err(failed)?;
+    let (mut identity, mut chunk) = (Vec::new(), Vec::new());
+    for number in 0..=STDIN_BYTES_MAX / CHUNK_BYTES {
+        chunk.clear();
+        if io::stdin().take(CHUNK_BYTES).read_to_end(&mut chunk).map_err(failed)? == 0 {
+            return Ok((file, identity));
+        }
+        key::check_absent(&chunk)?;
+        file.write_all(&chunk).map_err(failed)?;
+        match number {
+            0 => identity.extend(&chunk),
+            _ => identity.extend(Fingerprint::of_input(&chunk).bits().to_be_bytes()),
+        }
+    }
+    Err(Stop::Fail(Failure::usage(format!(
+        "--stdin: the data exceeds {STDIN_BYTES_MAX} bytes; move the whole pipeline into the step"
+    ))))
 }

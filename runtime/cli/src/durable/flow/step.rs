@@ -8,13 +8,13 @@ use std::process::Stdio;
 use clap::Args;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_core::worker::durable::StepRetries;
-use dtask_worker::flow_wire::{Operation, Request};
+use dtask_worker::flow_wire::{KEY_VARIABLE, Operation, Request};
 use serde_json::Value;
 
 use super::body::{body, run_body};
-use super::key::{self, KEY_VARIABLE};
-use super::{hidden_item, input, optional_ms};
-use crate::failure::Failure;
+use super::input::{self, InputArgs};
+use super::{Stop, optional_ms};
+use crate::failure::{Failure, code};
 
 /// `EX_TEMPFAIL`, the exit code of a command that requests a later attempt.
 const EX_TEMPFAIL: i32 = 75;
@@ -40,47 +40,65 @@ pub(crate) struct StepArgs {
     /// failure with exit code 124
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
-    /// Do not compare the command, its arguments and its surroundings in a replay
+    #[command(flatten)]
+    input: InputArgs,
+    /// Read standard input to its end, up to 4 GiB, compare it in a replay, and pass it to the
+    /// command
     #[arg(long)]
-    any_input: bool,
-    /// Read standard input to its end, also in a replay, so that a pipeline does not fail with
-    /// status 141. Without it, a replay on Linux reads up to 16 MiB for up to 1s, and only from a
-    /// pipe that leads directly to this command
-    #[arg(long)]
-    pub(super) stdin: bool,
+    stdin: bool,
     /// Command and arguments to run
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
 
+/// A step whose options and standard input have been read.
+pub(super) struct Step<'a> {
+    args: &'a StepArgs,
+    timeout_ms: Option<u64>,
+    delay_ms: u64,
+    /// The data of `--stdin`.
+    stdin: Option<File>,
+}
+
 impl StepArgs {
-    pub(super) fn operation(&self) -> Operation {
-        let input = (!self.any_input).then(|| input::compared(&self.command));
-        let uses_key = self.retries.is_some() || key::is_named_in(&self.command);
-        let surroundings = (!self.any_input).then(|| input::surroundings(&self.command, false));
-        let hides_item = !self.any_input && hidden_item::is_hidden_from(&self.name);
-        Operation::Step { name: self.name.clone(), input, uses_key, hides_item, surroundings }
+    pub(super) fn prepare(&self) -> Result<(Operation, Step<'_>), Stop> {
+        let timeout_ms = optional_ms("--timeout", self.timeout.as_deref())?;
+        let delay_ms = optional_ms("--retry-delay", self.retry_delay.as_deref())?;
+        let delay_ms = delay_ms.unwrap_or(StepRetries::DEFAULT_DELAY_MS);
+        let (stdin, identity) = self.stdin.then(input::copy_stdin).transpose()?.unzip();
+        let input = self.input.collect(&self.command, None, identity)?;
+        let operation = Operation::Step { name: self.name.clone(), input };
+        Ok((operation, Step { args: self, timeout_ms, delay_ms, stdin }))
+    }
+}
+
+impl Step<'_> {
+    /// Whether a second try in this process gets the same standard input as the first.
+    pub(super) fn can_repeat(&self) -> bool {
+        self.stdin.is_some() || !input::is_consumable()
     }
 
     /// Runs the command with this idempotency key, and returns the next request and its data.
     pub(super) async fn run(&self, key: &OsStr) -> Result<(Request, Vec<u8>), Failure> {
-        let timeout_ms = optional_ms("--timeout", self.timeout.as_deref())?;
-        let delay_ms = optional_ms("--retry-delay", self.retry_delay.as_deref())?;
+        let Self { args, timeout_ms, delay_ms, ref stdin } = *self;
         let report = std::env::var_os("DTASK_TASK_REPORT").unwrap_or_default();
         let start = fs::metadata(&report).map_or(0, |it| it.len());
-        key::warn_if_expanded(&self.name, &self.command);
-        let mut body = body(&self.command);
+        let mut body = body(&args.command);
+        if let Some(mut file) = stdin.as_ref() {
+            body.stdin(file.rewind().and_then(|()| file.try_clone()).map_err(|error| {
+                Failure::new(code::REFUSED, format!("cannot pass on standard input: {error}"))
+            })?);
+        }
         body.env(KEY_VARIABLE, key).stderr(Stdio::piped());
-        let (code, data) = run_body(&self.name, body, timeout_ms).await?;
-        let Some(retries) = self.retries.filter(|_| code != 0) else {
-            return Ok((Request::Exited { code, record_failure: self.record_failure }, data));
+        let (code, data) = run_body(&args.name, body, timeout_ms).await?;
+        let Some(retries) = args.retries.filter(|_| code != 0) else {
+            return Ok((Request::Exited { code, record_failure: args.record_failure }, data));
         };
         // Most commands never create the file.
         let lines = read_from(&report, start).unwrap_or_default();
         if code == EX_TEMPFAIL && reported_ms(&lines, "again_after").is_some() {
             return Ok((Request::Exited { code, record_failure: false }, data));
         }
-        let delay_ms = delay_ms.unwrap_or(StepRetries::DEFAULT_DELAY_MS);
         let requested_ms = reported_ms(&lines, "retry_after");
         Ok((Request::TryFailed { code, retries, delay_ms, requested_ms }, data))
     }

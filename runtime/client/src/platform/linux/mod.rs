@@ -3,12 +3,11 @@
 pub(super) mod procfs;
 mod timer;
 
-use std::io::{self, Read as _};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::PathBuf;
 
 use dtask_core::time::Instant;
-use rustix::pipe::{SpliceFlags, tee};
 use rustix::process::{Pid, PidfdFlags, pidfd_open, setpriority_process};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::io::Interest;
@@ -33,14 +32,6 @@ pub(super) fn path_of(file: &impl AsRawFd) -> PathBuf {
 /// A path by which a child process can open `file` while it is open in this process.
 pub(super) fn path_for_child(file: &impl AsRawFd) -> PathBuf {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()).into()
-}
-
-/// The first `length` bytes that are in a pipe, which keeps them.
-pub(super) fn copy_of_pipe(pipe: impl AsFd, length: usize) -> io::Result<Vec<u8>> {
-    let ((mut reader, writer), mut data) = (io::pipe()?, vec![0; length]);
-    tee(pipe, writer, length, SpliceFlags::NONBLOCK)?;
-    reader.read_exact(&mut data)?;
-    Ok(data)
 }
 
 /// A descriptor that becomes readable when the process exits.

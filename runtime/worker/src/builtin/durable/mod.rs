@@ -21,19 +21,18 @@ use std::task::Poll;
 use bytes::Bytes;
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::durable::{Fingerprint, JournalEntry, WriteResult};
+use dtask_core::spec::durable::{JournalEntry, Suspension, WriteResult};
 use dtask_core::time::Timestamp;
 use dtask_core::worker::durable::{Answer, Call, Replay, StepRetries};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::process::ChildStdin;
 use tokio::sync::mpsc;
 
 use super::secrets::SecretMask;
-use crate::{AttemptLog, CallWarnings, ReplayedSteps};
+use crate::AttemptLog;
 use children::Parent;
 pub(super) use halt::yielded;
 use halt::{Halt, fail, lost, overlap};
-use inputs::Inputs;
+use inputs::{CallInput, Inputs};
 use output::{CallFailure, last_line, next_state, recorded_failure, shell_code};
 pub(super) use socket::{dtask_directory, listen};
 use wire::{Channel, Operation, Reply, Request};
@@ -42,14 +41,8 @@ use wire::{Channel, Operation, Reply, Request};
 pub(super) struct Flow {
     replay: Replay,
     task_id: String,
-    warnings: CallWarnings,
-    replayed: ReplayedSteps,
     /// The run number and the due time in the idempotency keys of steps.
     key: (RunNumber, Timestamp),
-    /// Whether the latest step probably uses that key.
-    uses_key: bool,
-    /// The attempt has warned about a step that does not get its loop's item.
-    has_hidden_item: bool,
     parent: Parent,
     inputs: Inputs,
     written: mpsc::UnboundedReceiver<WriteResult>,
@@ -58,6 +51,9 @@ pub(super) struct Flow {
     callers: Vec<Caller>,
     /// A process that has sent no request yet. It may only have a query, which can overlap a call.
     connected: Option<Caller>,
+    /// The processes whose calls are refused, and the reasons. The run diverges once no other call
+    /// is in progress, so that an earlier step of a pipeline is recorded and does not run again.
+    refused: Vec<(Caller, String)>,
     /// Set if the last call returned a recorded failure or a timeout.
     last_failure: Option<CallFailure>,
     halt: Option<Halt>,
@@ -122,25 +118,22 @@ impl Flow {
         let flow = Self {
             replay,
             task_id: task_id.to_string(),
-            warnings: CallWarnings::new(assignment),
-            replayed: ReplayedSteps::default(),
-            uses_key: false,
-            has_hidden_item: false,
             key: (run, *scheduled_for),
             parent: Parent::new(queue, cwd),
-            inputs: Inputs::new(assignment.token, cwd),
+            inputs: Inputs::new(cwd),
             written,
             is_stopping: control.is_stopping.clone(),
             callers: Vec::new(),
             connected: None,
+            refused: Vec::new(),
             last_failure: None,
             halt: None,
         };
         Some((Box::new(flow), control))
     }
 
-    /// Takes the variables and the standard input with which the command has started.
-    pub(super) fn started(&mut self, env: &BTreeMap<String, OsString>, stdin: Option<&ChildStdin>) {
+    /// Takes the variables and the inode of the standard input with which the command has started.
+    pub(super) fn started(&mut self, env: &BTreeMap<String, OsString>, stdin: Option<u64>) {
         self.inputs.started(env, stdin);
     }
 
@@ -173,6 +166,7 @@ impl Flow {
     /// Closes the connections after the process group has ended, which ends any escaped caller.
     pub(super) fn disconnect(&mut self) {
         self.callers.extend(self.connected.take());
+        self.callers.extend(self.refused.drain(..).map(|(caller, _)| caller));
         if !std::mem::take(&mut self.callers).is_empty() && !self.is_stopping() {
             self.halt.get_or_insert(Halt::CallerKilled);
         }
@@ -189,6 +183,12 @@ impl Flow {
         log: &AttemptLog,
         mask: &SecretMask,
     ) -> Result<(), Halt> {
+        if let Some((_, reason)) = self.refused.first()
+            && self.callers.iter().all(|it| matches!(it.role, Some(Role::Loop { .. })))
+            && let Answer::Halt(exit) = self.replay.call(Call::Refuse(reason.clone()))
+        {
+            return Err(Halt::Exit(exit));
+        }
         let accepts = self.connected.is_none();
         let readable = std::future::poll_fn(|context| {
             let mut callers = self.callers.iter_mut().chain(&mut self.connected);
@@ -263,50 +263,29 @@ impl Flow {
             Request::Abort { retryable } => {
                 return Err(fail(String::from_utf8_lossy(&data), retryable));
             }
+            Request::Refuse => {
+                let reason = String::from_utf8_lossy(&data).into_owned();
+                self.refused.push((self.callers.remove(index), reason));
+                return Ok(None);
+            }
+            Request::Begin {
+                operation: Operation::Step { name, input } | Operation::Loop { name, input },
+                ..
+            } if self.inputs.has_unread_stdin(&input) => {
+                let reason = format!(
+                    "the call `{}` has a pipe or a file on its standard input, which a replay \
+                     cannot compare; add </dev/null if its command does not read it, as in a \
+                     `while read` loop, and otherwise use dtask flow step NAME --stdin",
+                    mask.text(&name)
+                );
+                self.refused.push((self.callers.remove(index), reason));
+                return Ok(None);
+            }
             _ if index + 1 < self.callers.len() => return Err(overlap()),
             Request::Restart => return Err(Halt::Exit(Box::new(yielded()))),
-            Request::Begin { depth, operation, is_under_timeout } => {
-                let name = operation.name().to_owned();
-                let hides_item = matches!(operation, Operation::Step { hides_item: true, .. });
-                let list =
-                    if let Operation::Loop { list, .. } = &operation { list.clone() } else { None };
+            Request::Begin { depth, operation } => {
                 self.check_order(depth, &operation)?;
-                let Some(call) = self.begin(operation, mask).await? else { return Ok(None) };
-                let input =
-                    if let Call::Step { input, .. } = &call { input.fingerprint() } else { Fingerprint::NONE };
-                let answer = self.replay.call(call);
-                let mut warnings = Vec::new();
-                if input != Fingerprint::NONE && self.replayed.is_ambiguous(&answer, input) {
-                    warnings.push(format!(
-                        "several steps named `{name}` have the same command, and a replay tells \
-                         them apart only by their order; put the item into the name or an \
-                         argument, or pass --any-input if the order cannot change"
-                    ));
-                }
-                if hides_item && !std::mem::replace(&mut self.has_hidden_item, true) {
-                    warnings.push(format!(
-                        "the step `{name}` may get another call's result in a replay, because its \
-                         command does not have its loop's item; put the item into an argument, or \
-                         pass --any-input if the order cannot change"
-                    ));
-                }
-                warnings.extend(list.map(|list| {
-                    format!(
-                        "the loop `{name}` may skip or repeat items in a replay, because the script \
-                         writes {list} again; use `dtask flow step list -- COMMAND > {list}`, or \
-                         pass --any-input if the file cannot change"
-                    )
-                }));
-                if is_under_timeout {
-                    warnings.push(format!(
-                        "`timeout` does not limit the wait `{name}`, because a wait ends the \
-                         script; use the --timeout of `dtask flow event` or `dtask flow first`"
-                    ));
-                }
-                for warning in warnings {
-                    self.warnings.warn(log, &name, &mask.text(&warning)).await;
-                }
-                return Ok(Some(answer));
+                return self.begin(operation, mask).await;
             }
             Request::Exited { code, record_failure } => {
                 self.end_body(code, record_failure, data, mask).await?
@@ -344,12 +323,12 @@ impl Flow {
         Ok(())
     }
 
-    /// Converts an operation to its call, or answers it and returns `None`.
+    /// Makes the call of an operation, or answers it and returns `None`.
     async fn begin(
         &mut self,
         operation: Operation,
         mask: &SecretMask,
-    ) -> Result<Option<Call>, Halt> {
+    ) -> Result<Option<Answer>, Halt> {
         let mut roles = self.callers.iter_mut().rev().map(|caller| &mut caller.role);
         if let Some(own) = roles.next() {
             *own = Some(if let Operation::First { events, tasks, .. } = &operation {
@@ -359,16 +338,17 @@ impl Flow {
             });
         }
         let child = |name: &str, task| self.parent.child(name, task, mask);
-        Ok(Some(match operation {
-            Operation::Step { name, input, uses_key, surroundings, .. } => {
-                self.uses_key = uses_key;
-                Call::Step { name, input: self.inputs.fingerprint(input, surroundings, mask) }
+        let call = match operation {
+            Operation::Step { name, input } => {
+                let CallInput { input, parts } = self.inputs.of_call(input, mask);
+                return Ok(Some(explained(self.replay.call(Call::Step { name, input }), parts)));
             }
             Operation::Sleep { name, ms } => Call::Sleep { name, ms },
             Operation::Event { name, timeout_ms } => Call::Event { name, timeout_ms },
             Operation::Changed { name } => Call::Changed(name),
-            Operation::Loop { name, input, surroundings, .. } => {
-                Call::Loop { name, input: self.inputs.fingerprint(input, surroundings, mask) }
+            Operation::Loop { name, input } => {
+                let CallInput { input, parts } = self.inputs.of_call(input, mask);
+                return Ok(Some(explained(self.replay.call(Call::Loop { name, input }), parts)));
             }
             Operation::Call { name, task } => Call::Child { task: child(&name, task)?, name },
             Operation::Start { name, task } => Call::Start { task: child(&name, task)?, name },
@@ -399,7 +379,8 @@ impl Flow {
                 *is_done = true;
                 return self.exit(0, b"").await.map(|()| None);
             }
-        }))
+        };
+        Ok(Some(self.replay.call(call)))
     }
 
     /// The call for a body that has exited with `code`. `data` is as in [`Request::Exited`].
@@ -468,4 +449,14 @@ impl Flow {
         self.callers.pop_if(|caller| caller.role.is_none());
         Ok(())
     }
+}
+
+/// Adds to a divergence at a step or a loop which parts of that call are compared.
+fn explained(mut answer: Answer, parts: Option<String>) -> Answer {
+    if let (Answer::Halt(exit), Some(parts)) = (&mut answer, parts)
+        && exit.suspension == Some(Suspension::Diverged)
+    {
+        exit.error = format!("{}; the input of this call is {parts}", exit.error).into();
+    }
+    answer
 }

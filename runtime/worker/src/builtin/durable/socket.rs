@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use dtask_client::platform::socket_path;
 use tokio::net::UnixListener;
 
-use super::wire::SOCKET_VARIABLE;
+use super::wire::{KEY_PLACEHOLDER, KEY_VARIABLE, SOCKET_VARIABLE};
 use crate::builtin::attempt_dir::AttemptDir;
 
 /// The directories that a shell searches if `PATH` is not set.
@@ -25,6 +25,7 @@ pub(in crate::builtin) fn listen(
     let (short, _directory) = socket_path(&socket)?;
     let listener = UnixListener::bind(short)?;
     env.insert(SOCKET_VARIABLE.to_owned(), socket.into());
+    env.insert(KEY_VARIABLE.to_owned(), KEY_PLACEHOLDER.into());
     if let Some(directory) = dtask_directory {
         let path = env.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.into());
         path.extend([":".as_ref(), directory.as_os_str()]);

@@ -4,7 +4,6 @@
 //! The two ends can have different versions. A new field must be optional and safe to ignore.
 //! Anything else needs a new variant, which an older worker refuses.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::pin::Pin;
@@ -23,6 +22,10 @@ use tokio::net::UnixStream;
 
 /// The variable that holds the path of a durable attempt's socket.
 pub const SOCKET_VARIABLE: &str = "DTASK_TASK_FLOW";
+/// The variable that holds a step's idempotency key.
+pub const KEY_VARIABLE: &str = "DTASK_IDEMPOTENCY_KEY";
+/// The value of that variable outside steps. `dtask flow` refuses a call that contains it.
+pub const KEY_PLACEHOLDER: &str = "DTASK_NO_KEY_OUTSIDE_A_STEP";
 /// The limit for a message and for its data, which leaves room for a map's input or results with
 /// every character escaped.
 const PART_BYTES_MAX: usize = 128 << 20;
@@ -30,13 +33,7 @@ const PART_BYTES_MAX: usize = 128 << 20;
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Request {
     /// Starts a call. `depth` counts the `dtask flow loop` processes among the caller's ancestors.
-    Begin {
-        depth: usize,
-        operation: Operation,
-        /// The call is a wait, and its parent process is the program `timeout`.
-        #[serde(default)]
-        is_under_timeout: bool,
-    },
+    Begin { depth: usize, operation: Operation },
     /// The body of a step or an iteration has exited with `code`, which is -N for signal N. The
     /// data is its stdout after a success, and otherwise the end of its stderr.
     Exited { code: i32, record_failure: bool },
@@ -47,6 +44,8 @@ pub enum Request {
     Restart,
     /// Fails the attempt. The data is the error.
     Abort { retryable: bool },
+    /// Makes the run diverge. The data is the reason.
+    Refuse,
 }
 
 /// A subcommand of `dtask flow`.
@@ -54,16 +53,8 @@ pub enum Request {
 pub enum Operation {
     Step {
         name: Box<str>,
-        /// The command line, unless the call opts out of comparing it.
-        input: Option<Vec<u8>>,
-        /// Whether the step has its own retries, or its command names its idempotency key.
-        #[serde(default)]
-        uses_key: bool,
-        /// Whether the step is in a loop that seems to pass its item through a file or a database.
-        #[serde(default)]
-        hides_item: bool,
-        #[serde(default)]
-        surroundings: Option<Surroundings>,
+        #[serde(flatten)]
+        input: Input,
     },
     Sleep {
         name: Box<str>,
@@ -78,13 +69,8 @@ pub enum Operation {
     },
     Loop {
         name: Box<str>,
-        /// The initial state, unless the call opts out of comparing it.
-        input: Option<Vec<u8>>,
-        /// A file that the loop seems to read, and that each replay of the script writes again.
-        #[serde(default)]
-        list: Option<String>,
-        #[serde(default)]
-        surroundings: Option<Surroundings>,
+        #[serde(flatten)]
+        input: Input,
     },
     Done,
     Call {
@@ -123,26 +109,6 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The name of the call or its handle, if it has one.
-    pub(super) fn name(&self) -> &str {
-        match self {
-            Self::Step { name, .. }
-            | Self::Sleep { name, .. }
-            | Self::Event { name, .. }
-            | Self::Changed { name }
-            | Self::Loop { name, .. }
-            | Self::Call { name, .. }
-            | Self::Start { name, .. }
-            | Self::Map { name, .. }
-            | Self::First { name, .. }
-            | Self::Undo { name, .. }
-            | Self::Release { name }
-            | Self::Join { handle: name }
-            | Self::Id { handle: name } => name,
-            Self::Done | Self::Replaying => "",
-        }
-    }
-
     pub const fn is_wait(&self) -> bool {
         matches!(
             self,
@@ -156,20 +122,40 @@ impl Operation {
     }
 }
 
-/// The ways in which a script can pass an item to a step or a loop, besides the compared input.
+/// The input of a step or a loop. The default opts out of the comparison.
 #[derive(Debug, Default, Deserialize, Serialize)]
-pub struct Surroundings {
-    /// The whole environment. Invalid UTF-8 is replaced.
-    pub variables: BTreeMap<String, String>,
-    /// The current directory, with symbolic links resolved.
-    pub directory: String,
-    /// Identifies the data on standard input. `None` if that cannot be read without consuming it.
-    pub stdin: Option<Vec<u8>>,
-    pub stdin_inode: u64,
-    /// The command names another descriptor, whose data is unknown.
-    pub has_other_pipe: bool,
-    /// The command of a loop.
-    pub command: Vec<u8>,
+pub struct Input {
+    /// The part that 0.4.0 compared: the command of a step, or the initial state of a loop.
+    #[serde(rename = "input")]
+    pub earlier: Option<Vec<u8>>,
+    /// The field is required, so that a request of an older `dtask flow` does not opt out.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub compared: Option<(Compared, Stdin)>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub enum Compared {
+    /// The value of `--input`.
+    Given(Vec<u8>),
+    Implicit {
+        /// The words of the command, separated by NUL bytes.
+        command: Vec<u8>,
+        /// The initial state of a loop.
+        state: Vec<u8>,
+        /// The whole environment.
+        variables: Vec<(Vec<u8>, Vec<u8>)>,
+        directory: Vec<u8>,
+    },
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub enum Stdin {
+    /// A device, such as /dev/null.
+    Empty,
+    /// Identifies the data of `--stdin`.
+    Read(Vec<u8>),
+    /// A pipe, a socket or a file.
+    Unread { inode: u64 },
 }
 
 /// A child or a compensation, before the worker applies the defaults from its parent.

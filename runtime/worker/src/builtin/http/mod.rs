@@ -151,6 +151,9 @@ impl HttpSettings {
             }
             let expected = &call.expect_status;
             if expected.contains(&status.as_u16()) || expected.is_empty() && status.is_success() {
+                if let Some(refusal) = flow.and_then(|it| it.refuse_plain_success()) {
+                    return Some(refusal);
+                }
                 return Some(success(response, &summary, mask, log, stop).await);
             }
             let followed = match status.as_u16() {

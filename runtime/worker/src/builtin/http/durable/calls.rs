@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dtask_client::api::{ApiError, json};
-use dtask_core::spec::durable::{Fingerprint, escape_name};
+use dtask_core::spec::durable::{Fingerprint, StepInput, escape_name};
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_core::worker::durable::{Call, ChildCall, StepRetries};
 use prost::Message as _;
@@ -28,34 +28,56 @@ pub(super) struct ListedCall {
     pub(super) retries: Option<StepRetries>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Response {
-    calls: Vec<BTreeMap<String, Box<RawValue>>>,
+pub(super) struct Response {
+    pub(super) calls: Vec<ListedCall>,
+    /// Set if the function has returned.
+    pub(super) result: Option<Bytes>,
+}
+
+pub(super) enum Invalid {
+    /// The service is not a durable function, or the response is too large.
+    Body(String),
+    /// The function has listed a call wrongly, which a deploy can repair.
+    Field(String),
 }
 
 #[derive(Deserialize)]
 struct Value(#[serde(with = "dtask_proto::json::value")] Bytes);
 
-/// The fields of one call that have not been read yet.
+/// The fields of a response or a call that have not been read yet.
 struct Fields<'a> {
     unread: BTreeMap<String, Box<RawValue>>,
     mask: &'a SecretMask,
 }
 
-pub(super) fn parse(body: &[u8], mask: &SecretMask) -> Result<Vec<ListedCall>, String> {
-    let response: Response = json::read(body).map_err(|error| {
-        let wrong = error.0.detail.replace("the request body", "it");
-        format!(r#"{wrong}; expected {{"calls":[…]}}"#)
-    })?;
-    let mut names = BTreeSet::new();
-    let call = |(index, unread)| {
-        Fields { unread, mask }.call(&mut names).map_err(|wrong| format!("calls[{index}]{wrong}"))
-    };
-    response.calls.into_iter().enumerate().map(call).collect()
+pub(super) fn parse(body: &[u8], mask: &SecretMask) -> Result<Response, Invalid> {
+    let expected = |wrong: &str| Invalid::Body(format!(r#"{wrong}; expected {{"calls":[…]}}"#));
+    let unread: BTreeMap<_, _> = json::read(body)
+        .map_err(|error| expected(&error.0.detail.replace("the request body", "it")))?;
+    if !unread.contains_key("calls") {
+        return Err(expected("it has no field `calls`"));
+    }
+    let response = Fields { unread, mask }.response();
+    response.map_err(|wrong| Invalid::Field(wrong.trim_start_matches('.').to_owned()))
 }
 
 impl Fields<'_> {
+    fn response(mut self) -> Result<Response, String> {
+        let (mask, has_result) = (self.mask, self.unread.contains_key("result"));
+        let result = self.optional("result")?.map(|Value(it)| mask.all(it));
+        let calls: Vec<_> = self.required("calls")?;
+        if let Some(field) = self.unread.keys().next() {
+            return Err(format!(".{field:.100}: is not a field; use `calls` and `result`"));
+        }
+        let mut names = BTreeSet::new();
+        let call = |(index, unread)| {
+            let call = Fields { unread, mask }.call(&mut names);
+            call.map_err(|wrong| format!(".calls[{index}]{wrong}"))
+        };
+        let calls = calls.into_iter().enumerate().map(call).collect::<Result<_, _>>()?;
+        Ok(Response { calls, result: has_result.then(|| result.unwrap_or_default()) })
+    }
+
     /// `names` has the escaped names of the earlier calls.
     fn call(mut self, names: &mut BTreeSet<Box<str>>) -> Result<ListedCall, String> {
         let kind = KINDS.into_iter().find(|kind| self.unread.contains_key(*kind));
@@ -76,7 +98,7 @@ impl Fields<'_> {
             names.extend([entry.into(), outcome.into()]);
         }
         let (listed_name, mut step_end, mut retries) = (name.clone(), None, None);
-        let any_input = matches!(kind, "call" | "start" | "undo" | "first")
+        let any_input = matches!(kind, "step" | "call" | "start" | "undo" | "first")
             && self.optional::<bool>("any_input")?.unwrap_or(false);
         let compared = |task: ChildCall| ChildCall {
             compared: (!any_input).then(|| canonical(&task.payload)),
@@ -94,7 +116,7 @@ impl Fields<'_> {
                     };
                 step_end = Some((failed, self.mask.all(value)));
                 retries = self.retries()?;
-                Call::Step { name, input: dtask_core::spec::durable::StepInput::ANY }
+                Call::Step { input: self.input(&name, any_input)?, name }
             }
             "sleep" => Call::Sleep { name, ms: self.duration("for")?.ok_or(".for: is required")? },
             "event" => Call::Event { name, timeout_ms: self.duration("timeout")? },
@@ -150,6 +172,20 @@ impl Fields<'_> {
     fn duration(&mut self, field: &str) -> Result<Option<u64>, String> {
         let parsed = self.optional::<String>(field)?.map(|text| parse_duration_ms(field, &text));
         parsed.transpose().map_err(|error| format!(".{error}"))
+    }
+
+    /// The input of a step, for which null is a value.
+    fn input(&mut self, name: &str, any_input: bool) -> Result<StepInput, String> {
+        match self.unread.remove("input") {
+            _ if any_input => Ok(StepInput::ANY),
+            Some(input) => {
+                let input = canonical(&self.mask.unnoted(input.get().into()).into());
+                Ok(StepInput::new(Fingerprint::of_input(&input), Fingerprint::NONE))
+            }
+            None => Err(format!(
+                r#".input: is required; list all data that the step uses, or null, as in {{"step":"{name:.100}","input":{{"id":7}},"value":…}}"#
+            )),
+        }
     }
 
     fn retries(&mut self) -> Result<Option<StepRetries>, String> {

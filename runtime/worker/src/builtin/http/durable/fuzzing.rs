@@ -6,7 +6,7 @@ use dtask_core::worker::{HandlerExit, Input};
 use futures_util::FutureExt as _;
 use tokio::sync::mpsc;
 
-use super::{HttpFlow, calls, journal};
+use super::{HttpFlow, Invalid, calls, journal};
 use crate::AttemptEvents;
 use crate::builtin::secrets::SecretMask;
 
@@ -18,13 +18,13 @@ pub fn commit_calls(
     mask: &SecretMask,
     commit: &mut dyn FnMut(JournalChanges) -> WriteResult,
 ) -> Result<(Option<HandlerExit>, String), String> {
-    let calls = calls::parse(body, mask)?;
+    let calls = calls::parse(body, mask).map_err(|(Invalid::Body(it) | Invalid::Field(it))| it)?;
     let assignment = Assignment::default();
     let ((inbox, mut inputs), (results, written)) = (mpsc::channel(1), mpsc::unbounded_channel());
     let events = AttemptEvents::new(assignment.token, inbox);
     let log = events.log().clone();
     events.discard();
-    let mut flow = HttpFlow::new(&assignment, entries, written);
+    let mut flow = HttpFlow::new(entries, written);
     let mut replay = Box::pin(flow.replay(calls, mask, &log));
     let exit = loop {
         if let Some(exit) = replay.as_mut().now_or_never() {

@@ -5,8 +5,10 @@ mod calls;
 pub(super) mod fuzzing;
 mod journal;
 mod names;
+#[cfg(test)]
+mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dtask_client::api::http::HttpPayload;
@@ -23,10 +25,10 @@ use tokio::sync::mpsc;
 
 use super::HttpResponse;
 use super::with_upstreams;
+use crate::AttemptLog;
 use crate::builtin::durable::yielded;
 use crate::builtin::secrets::SecretMask;
-use crate::{AttemptLog, CallWarnings};
-use calls::ListedCall;
+use calls::{Invalid, ListedCall, Response};
 
 type Journal = BTreeMap<Box<str>, JournalEntry>;
 
@@ -38,9 +40,6 @@ pub(super) struct HttpFlow {
     /// The assignment's journal, with this attempt's committed writes.
     journal: Journal,
     written: mpsc::UnboundedReceiver<WriteResult>,
-    warnings: CallWarnings,
-    /// The recorded calls that have had their warning. Every response lists them again.
-    warned: BTreeSet<Box<str>>,
 }
 
 /// The fields of a payload as the task gives them, without defaults or conversion to text.
@@ -63,16 +62,10 @@ struct RequestBody<'a> {
 
 impl HttpFlow {
     pub(super) fn new(
-        assignment: &Assignment,
         journal: Vec<JournalEntry>,
         written: mpsc::UnboundedReceiver<WriteResult>,
     ) -> Self {
-        Self {
-            journal: journal.into_iter().map(|it| (it.name.clone(), it)).collect(),
-            written,
-            warnings: CallWarnings::new(assignment),
-            warned: BTreeSet::new(),
-        }
+        Self { journal: journal.into_iter().map(|it| (it.name.clone(), it)).collect(), written }
     }
 
     /// Turns the task's request into the next one of the exchange. An error is permanent.
@@ -105,6 +98,13 @@ impl HttpFlow {
         Ok(())
     }
 
+    /// The divergence for a success status other than 202, if the request has carried outcomes. The
+    /// function may have taken one for another call, and only a list of its calls can show that.
+    pub(super) fn refuse_plain_success(&self) -> Option<HandlerExit> {
+        let reason = r#"the function has finished without listing its calls, so their inputs cannot be compared; respond with 202 and {"calls":[…],"result":…}"#;
+        (!self.journal.is_empty()).then(|| refused(reason.to_owned()))
+    }
+
     /// Commits the calls of a 202 response. Returns how the attempt ends, or `None` if the journal
     /// has grown and the request is repeated.
     pub(super) async fn commit(
@@ -120,13 +120,14 @@ impl HttpFlow {
         }
         let calls = match body.len() {
             ..=RESPONSE_BYTES_MAX => calls::parse(&body, mask),
-            _ => {
-                Err(format!("it exceeds {RESPONSE_BYTES_MAX} bytes; pass references to large data"))
-            }
+            _ => Err(Invalid::Body(format!(
+                "it exceeds {RESPONSE_BYTES_MAX} bytes; pass references to large data"
+            ))),
         };
         match calls {
             Ok(calls) => self.replay(calls, mask, log).await,
-            Err(wrong) => {
+            Err(Invalid::Field(wrong)) => Some(refused(format!("invalid 202 response: {wrong}"))),
+            Err(Invalid::Body(wrong)) => {
                 Some(HandlerExit::failure(format!("invalid 202 response: {wrong}"), false))
             }
         }
@@ -134,7 +135,7 @@ impl HttpFlow {
 
     async fn replay(
         &mut self,
-        calls: Vec<ListedCall>,
+        Response { calls, mut result }: Response,
         mask: &SecretMask,
         log: &AttemptLog,
     ) -> Option<HandlerExit> {
@@ -145,11 +146,6 @@ impl HttpFlow {
             let ListedCall { name, call, step_end, retries } = listed;
             let entries = names::missing(&self.journal, &name, &call);
             let mut answer = replay.call(call);
-            for warning in Vec::<String>::new() {
-                if self.warned.insert(name.clone()) {
-                    self.warnings.warn(log, &name, &mask.text(&warning)).await;
-                }
-            }
             if let (Answer::RunStep(_), Some((failed, value))) = (&answer, step_end) {
                 let mut retry = None;
                 if let Some(policy) = retries.filter(|_| failed) {
@@ -180,8 +176,12 @@ impl HttpFlow {
             }
             if let Answer::RunStep(_) = answer {
                 // The step's next try is already due, and needs another request.
+                result = None;
                 break;
             }
+        }
+        if let Some(result) = result {
+            return Some(replay.finish(HandlerExit::success(result)));
         }
         if has_written {
             // The service may run a step in any request.
@@ -189,7 +189,7 @@ impl HttpFlow {
         }
         let exit = replay.finish(HandlerExit::success(Bytes::new()));
         let stuck = "the 202 response has no new call and no pending wait, so the next request \
-                     would be the same; respond with 200 when the function has finished";
+                     would be the same; add a `result` when the function has finished";
         Some(if exit.succeeded { HandlerExit::failure(stuck, false) } else { exit })
     }
 
@@ -209,4 +209,10 @@ impl HttpFlow {
         );
         Ok(committed)
     }
+}
+
+fn refused(reason: String) -> HandlerExit {
+    let mut replay = Replay::default();
+    replay.call(Call::Refuse(reason));
+    replay.finish(HandlerExit::failure("", true))
 }
