@@ -96,6 +96,8 @@ class Replay:
     """If not empty, the fields with which the leader refuses every write."""
     answers: Mapping[int, Mapping[str, Any] | None] = field(default_factory=dict)
     """More fields for the answer to each write, counted from 1. For None, the attempt times out instead."""
+    start_answer: Mapping[str, Any] = field(default_factory=dict)
+    """More fields for the answer to each write that has only the start of a step."""
     logs: str = ""
     """Text that the log contains."""
     key_run: int = 0
@@ -146,14 +148,14 @@ class Attempt:
 
     async def answer(self, write: Any) -> None:
         """Answers a write as the case specifies."""
-        self._answered, fields = write.sequence, {}
+        self._answered, fields = write.sequence, self.case.start_answer
         if refusal := refusal_of(write, self.case.accepts_held_entries):
             fields = {"error": refusal, "not_retryable": True}
         elif required_part(write):
             self._counted += 1
             if (chosen := self.case.answers.get(self._counted, self.case.refusal)) is None:
                 return await self.session.stop(self.token, p.STOP_REASON_TIMED_OUT)
-            fields = dict(chosen)
+            fields = chosen
         settled = {entry.name: entry.message() for entry in self.case.settled}
         waits = [
             settled.get(entry.name, p.JournalEntry(name=entry.name, kind=entry.kind, state=entry.state))

@@ -122,6 +122,12 @@ RESULTS = [
         writes=[result("a")],
     ),
     Replay(
+        "a step does not run if its start is refused",
+        despite(KEYED),
+        fails_permanently("the journal is full"),
+        start_answer=FULL,
+    ),
+    Replay(
         "a result and a guard have separate writes",
         [step("a"), GUARD, KEYED],
         returns(1, True, 1),

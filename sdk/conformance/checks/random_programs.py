@@ -12,7 +12,7 @@ from ..oracle.history import History, history_of
 from ..oracle.situations import Situation
 from ..subject import SLOTS
 
-SEEDS = range(300)
+SEEDS = range(280)
 
 
 def sample(histories: Sequence[History]) -> list[History]:

@@ -35,6 +35,14 @@ ASKED = [
         writes=[result("a")],
     ),
     Replay(
+        "a step whose start has its own write runs",
+        [step("a", reads_key=True), step("b")],
+        YIELDS,
+        runs=["a"],
+        writes=[result("a")],
+        start_answer=ALWAYS[1],
+    ),
+    Replay(
         "a step whose start follows only guards runs",
         [GUARD, step("a"), step("b")],
         YIELDS,
