@@ -481,4 +481,4 @@ def test_fingerprints_never_change() -> None:
         fingerprint(set("abcd"), dict.fromkeys({"a", 1, ("b", 2)}), OrderedDict(b=1, a=(2,))),
         fingerprint(Invoice("a"), partial(pay, 1), model=Model(name="a", tags=set("abcd"))),
     ]
-    assert found == 
+    assert found == [281472274343417, 281472515847047, 281472927673402, 281471689599385]
