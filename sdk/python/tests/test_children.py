@@ -256,7 +256,7 @@ def test_first_returns_the_winner_and_cancels_the_others(
     broken.add("a")
     job = start(program)
     client.pause(job.id)
-    assert [job.send("go", DAY) for _ in range(2)] == ["delivered", "buffered"]
+    assert [job.send("go", DAY, type=date) for _ in range(2)] == ["delivered", "buffered"]
     client.resume(job.id)
     scheduler.skip("2d")
     with pytest.raises(dtask.TaskFailed, match="timed out waiting for the first candidate of `never`"):
@@ -438,7 +438,7 @@ def test_large_map_lets_other_coroutines_run() -> None:
 
     async def attempt() -> Ending:
         context = dtask.Context.of(w.AttemptAssignment(payload=interpret.call("large").payload), 0, print)
-        interpret.signature.attach(context, journal, commit, Executor())
+        interpret.signature.attach(context, w.RunJournal(entries=journal), commit, Executor())
         running = asyncio.create_task(interpret.signature.await_(context))
         while not running.done():
             before = len(made)

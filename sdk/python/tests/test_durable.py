@@ -383,21 +383,6 @@ def test_retry_after_a_compensation_can_keep_the_failed_key(start: Start, client
     assert lost_keys == [lost_keys[0]] * 3
 
 
-def test_retry_logs_its_warnings(start: Start, client: dtask.Client, caplog: pytest.LogCaptureFixture) -> None:
-    async def program(flow: dtask.Flow) -> None:
-        await flow.undo("unreserve", plain.call())
-        await flow.step("reserve", int)
-        await flow.step("mail", int)
-        raise dtask.Fail("no stock")
-
-    job = start(program)
-    for retry in (lambda: client.retry(job.id), lambda: client.bulk("retry", ids=[job.id]), int):
-        with pytest.raises(dtask.TaskFailed, match="no stock"):
-            client.result(job.id, 30)
-        retry()
-    assert caplog.text.count("`mail` has succeeded and has no `undo`") == 2
-
-
 def test_schedules_and_updates_follow_the_function(client: dtask.Client) -> None:
     declaring = dtask.App("durable")
     declaring.declare_schedule("yearly", interpret.call(), cron="@yearly")

@@ -265,7 +265,7 @@ class Bank:
 
 
 bank, connection = Bank(), Row("connection")
-services = SimpleNamespace(payments=SimpleNamespace(client=Row("client")))
+services = SimpleNamespace(bank=Bank(), payments=SimpleNamespace(client=Row("client")))
 logged_pay = logged(pay)
 
 
@@ -281,6 +281,8 @@ def cached(name: str) -> None: ...
     [
         lambda flow, name, _: flow.step("pay", bank.charge, name),
         lambda flow, name, _: flow.step("pay", Bank.charge, bank, name),
+        lambda flow, name, _: flow.step("pay", services.bank.charge, name),
+        lambda flow, name, _: flow.step("pay", services.bank.charges.append, name),
         lambda flow, name, _: flow.step("pay", paid.append, name),
         lambda flow, name, _: flow.step("pay", pay, {"db": connection}, name),
         lambda flow, name, _: flow.step("pay", services.payments.client.pay),

@@ -35,7 +35,7 @@ class Outside:
                 return name
         return None
 
-    def name_of(self, value: object, caller: Mapping[str, Any]) -> str | None:
+    def name_of(self, value: object, caller: Mapping[str, Any], depth: int = _DEPTH_MAX) -> str | None:
         """Like `variable_of`, but it also finds an attribute of those values. That is slow if there is none."""
         if (name := self.variable_of(value, caller)) is not None:
             return name
@@ -43,7 +43,7 @@ class Outside:
             return place[1]
         level = [self._function, *(it for root in self._roots(value, caller) for it in list(root.values()))]
         seen: dict[int, object] = {}
-        for _ in range(_DEPTH_MAX):
+        for left in range(depth, 0, -1):
             holders, level = level, []
             for holder in holders:
                 if id(holder) not in seen and len(seen) < _HOLDERS_MAX:
@@ -53,7 +53,7 @@ class Outside:
                             self._places.clear()
                         self._places[id(value)] = holder, name
                         return name
-                    level += [it for it in list(variables.values()) if not _is_leaf(it)]
+                    level += [it for it in list(variables.values()) if not _is_leaf(it)] if left > 1 else ()
         return None
 
     def _roots(self, value: object, caller: Mapping[str, Any]) -> Iterable[Mapping[str, Any]]:
@@ -96,6 +96,7 @@ def _variables(holder: Any) -> Mapping[str, Any]:
         arguments = {str(place): it for place, it in enumerate(holder.args)}
         return {**_variables(holder.func), **arguments, **holder.keywords}
     try:
-        return vars(holder) if issubclass(type(holder), type) else object.__getattribute__(holder, "__dict__")
+        found = vars(holder) if issubclass(type(holder), type) else object.__getattribute__(holder, "__dict__")
     except Exception:
         return {}
+    return found

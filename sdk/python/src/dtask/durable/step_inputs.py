@@ -10,6 +10,7 @@ import dataclasses
 import json
 from collections import deque
 from collections.abc import Callable, KeysView, Mapping, Sequence, ValuesView
+from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -103,15 +104,11 @@ class StepInput:
         return function, arguments, named
 
     def _is_outside(self, owner: object) -> bool:
-        # An object that can be encoded is usually data, for which a full search would be slow and would fail.
-        if _is_record(type(owner)) or isinstance(owner, (dict, set, *_SEQUENCES)):
-            if self._outside.variable_of(owner, self._caller) is not None:
-                return True
-            try:
+        # A record that can be encoded is usually the run's data, for which a full search would be slow and would fail.
+        if _is_record(type(owner)) and self._outside.name_of(owner, self._caller, depth=1) is None:
+            with suppress(Exception):
                 self._form(owner)
                 return False
-            except Exception:
-                pass
         return isinstance(owner, (RunHandle, Context)) or self._outside.name_of(owner, self._caller) is not None
 
     def _check_captures(self, function: FunctionType) -> None:

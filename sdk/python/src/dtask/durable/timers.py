@@ -19,7 +19,8 @@ class Timers:
     def watch(self) -> None:
         """Call this in the function's task, after the middleware, whose timeouts apply to one attempt."""
         self._task = asyncio.current_task()
-        _track(type(asyncio.get_running_loop()))
+        loop_class: type = type(asyncio.get_running_loop())
+        _track(loop_class)
         _current.set(self)
 
     def surround_call(self) -> bool:

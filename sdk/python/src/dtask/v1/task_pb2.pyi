@@ -450,7 +450,7 @@ class ActOnTasksRequest(_message.Message):
     def __init__(self, act: _Optional[_Union[Act, str]] = ..., filter: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., ids: _Optional[_Iterable[str]] = ..., all: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., as_of: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., request_id: _Optional[str] = ..., cancel: _Optional[bool] = ..., note: _Optional[str] = ..., missed: _Optional[_Union[_types_pb2.Missed, str]] = ..., seen: _Optional[str] = ..., retry: _Optional[bool] = ..., search: _Optional[_Union[ListTasksRequest, _Mapping]] = ..., rate: _Optional[int] = ...) -> None: ...
 
 class ActOnTasksResponse(_message.Message):
-    __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen", "schedule_count", "schedules", "kept_schedules", "kept_steps", "erasing", "retry_warnings", "warned")
+    __slots__ = ("count", "capped", "first", "as_of", "done", "refused", "left", "faults", "next_page_token", "partial", "seen", "schedule_count", "schedules", "kept_schedules", "kept_steps", "erasing")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     CAPPED_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -467,8 +467,6 @@ class ActOnTasksResponse(_message.Message):
     KEPT_SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     KEPT_STEPS_FIELD_NUMBER: _ClassVar[int]
     ERASING_FIELD_NUMBER: _ClassVar[int]
-    RETRY_WARNINGS_FIELD_NUMBER: _ClassVar[int]
-    WARNED_FIELD_NUMBER: _ClassVar[int]
     count: int
     capped: bool
     first: _containers.RepeatedScalarFieldContainer[str]
@@ -485,9 +483,7 @@ class ActOnTasksResponse(_message.Message):
     kept_schedules: int
     kept_steps: int
     erasing: int
-    retry_warnings: _containers.RepeatedScalarFieldContainer[str]
-    warned: int
-    def __init__(self, count: _Optional[int] = ..., capped: _Optional[bool] = ..., first: _Optional[_Iterable[str]] = ..., as_of: _Optional[int] = ..., done: _Optional[int] = ..., refused: _Optional[int] = ..., left: _Optional[int] = ..., faults: _Optional[_Iterable[_Union[RefusedTask, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., seen: _Optional[str] = ..., schedule_count: _Optional[int] = ..., schedules: _Optional[_Iterable[str]] = ..., kept_schedules: _Optional[int] = ..., kept_steps: _Optional[int] = ..., erasing: _Optional[int] = ..., retry_warnings: _Optional[_Iterable[str]] = ..., warned: _Optional[int] = ...) -> None: ...
+    def __init__(self, count: _Optional[int] = ..., capped: _Optional[bool] = ..., first: _Optional[_Iterable[str]] = ..., as_of: _Optional[int] = ..., done: _Optional[int] = ..., refused: _Optional[int] = ..., left: _Optional[int] = ..., faults: _Optional[_Iterable[_Union[RefusedTask, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., partial: _Optional[bool] = ..., seen: _Optional[str] = ..., schedule_count: _Optional[int] = ..., schedules: _Optional[_Iterable[str]] = ..., kept_schedules: _Optional[int] = ..., kept_steps: _Optional[int] = ..., erasing: _Optional[int] = ...) -> None: ...
 
 class RefusedTask(_message.Message):
     __slots__ = ("id", "error")
