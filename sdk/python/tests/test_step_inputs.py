@@ -407,7 +407,9 @@ def test_entry_of_0_4_0_matches_any_step_and_a_loop_with_its_initial_state() -> 
     run = Run(function)
     # The loop's input is the start of the SHA-256 of `"a"`.
     for name, kind, input in [("pay", w.ENTRY_KIND_STEP, 5), ("once", w.ENTRY_KIND_LOOP, 0xAC8D8342)]:
-        run.journal[name] = w.JournalEntry(name=name, kind=kind, state="ENTRY_STATE_SUCCEEDED", fingerprint=7 << 32 | input)
+        run.journal[name] = w.JournalEntry(
+            name=name, kind=kind, state="ENTRY_STATE_SUCCEEDED", fingerprint=7 << 32 | input
+        )
     run.result()
     del unpaid[0]
     assert "the loop `once` another input" in run.divergence() and paid == []

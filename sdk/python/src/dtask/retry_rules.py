@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from dtask.errors import Again, Cancelled, Fail, OwnSuccessor, ResultInexact, Retry, StoreError, TaskFailed, class_name
+from dtask.errors import Again, Cancelled, Fail, OwnSuccessor, ResultInexact, Retry, StoreError, TaskFailed
 
 Exceptions = type[BaseException] | Sequence[type[BaseException]]
 # A chain of causes can have a cycle.

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Executor
 from datetime import datetime
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 from uuid import UUID
 
 from dtask.context import Context
@@ -28,7 +28,12 @@ from dtask.v1 import worker_pb2 as w
 from dtask.values import to_json
 
 if TYPE_CHECKING:
+    from typing_extensions import TypeVarTuple, Unpack
+
     from dtask.app import App
+
+    # With a ParamSpec, mypy cannot infer the result of a loop.
+    A = TypeVarTuple("A")
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -261,9 +266,8 @@ class Flow(RunHandle):
         self,
         name: str,
         initial: S,
-        body: Callable[Concatenate[Flow, S, P], Awaitable[S | Done[R]]],
-        *arguments: P.args,
-        **named: P.kwargs,
+        body: Callable[[Flow, S, Unpack[A]], Awaitable[S | Done[R]]],
+        *arguments: Unpack[A],
     ) -> Coroutine[Any, Any, R]:
         """Awaits `body(flow, state, *arguments)` until it returns `flow.done(result)` instead of the next state.
 
@@ -279,10 +283,10 @@ class Flow(RunHandle):
             nonlocal input
             full, refusal, is_callable = replay.name(name), "", False
             try:
-                check_loop_body(body, arguments, named)
+                check_loop_body(body, arguments)
                 is_callable = True
                 if not self._options.any_input:
-                    input = StepInput(self._values.outside, caller, body, arguments, named, [initial])
+                    input = StepInput(self._values.outside, caller, body, arguments, {}, [initial])
             except Refused as error:
                 replay.refuse(refusal := f"the loop `{name}` {error}")
             fingerprint, earlier = input.fingerprint if input else 0, _earlier_hash(initial)
@@ -307,7 +311,7 @@ class Flow(RunHandle):
             state = await entering
             while not isinstance(state, Done):
                 try:
-                    returned = await body(inner, state, *arguments, **named)
+                    returned = await body(inner, state, *arguments)
                 except BaseException:
                     replay.leave_loop()
                     raise

@@ -222,9 +222,9 @@ def check_keywords(function: Any, named: Mapping[str, Any]) -> None:
         )
 
 
-def check_loop_body(body: Callable[..., Any], arguments: Sequence[Any], named: Mapping[str, Any]) -> None:
+def check_loop_body(body: Callable[..., Any], arguments: Sequence[Any]) -> None:
     try:
-        signature_of(body).bind("flow", "state", *arguments, **named)
+        signature_of(body).bind("flow", "state", *arguments)
     except TypeError as error:
         raise Refused(
             f"cannot call its body with the flow, the state and its arguments ({error}); define "
