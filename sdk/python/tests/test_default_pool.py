@@ -37,8 +37,10 @@ def test_at_most_once_function_is_not_repeated_after_a_crash_or_timeout(
             worker.submit("function_hangs_once", timeout="1s", **retried),
         ]
         for job in jobs:
-            with pytest.raises(dtask.TaskFailed, match="outcome_unknown"):
+            with pytest.raises(dtask.TaskFailed, match="outcome_unknown") as failure:
                 job.result(60)
+            # That class would let a retry of a durable parent repeat the task without a refusal.
+            assert failure.value.error_class != "dtask.Fail" and failure.value.exception is None
             assert trace(worker, job) == ["start"]
 
 

@@ -72,7 +72,7 @@ def test_handler_killed_while_it_waits_to_start_a_process_delays_no_other(monkey
             killed.wait(30)
             return True
 
-    spawned.install()
+    spawned.install([])
     monkeypatch.setattr(forks, "_start_lock", Contended())
     with ThreadPoolExecutor(1) as pool:
         thread = pool.submit(threading.get_ident).result()

@@ -117,11 +117,6 @@ def test_labels_merge_with_the_declared_ones():
     assert debit.options(prefer=None).call(date.min).spec("").prefer == {}
 
 
-def test_step_keeps_the_labels_of_its_workflow():
-    spec = dtask.steps(dtask.step("a", CALL)).spec("", prefer={"zone": "b", "disk": "ssd"}, require={"region": "eu"})
-    assert (spec.steps[0].prefer, spec.steps[0].require) == ({"zone": "a", "disk": "ssd"}, {})
-
-
 @pytest.mark.parametrize("method", ["trigger", "retry"])
 def test_new_payload_is_checked_against_the_tasks_function(client, method):
     rerun, job = getattr(client, method), echo.submit()

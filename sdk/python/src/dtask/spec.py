@@ -66,10 +66,6 @@ class Call(Generic[R]):
         if self.durable:
             given["durable"] = True
         spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **given)
-        # The cluster gives a step the labels of its workflow only if the step has none.
-        for step in spec.steps if self.steps else ():
-            for own, shared in ((step.require, spec.require), (step.prefer, spec.prefer)):
-                own.update({**shared, **own} if own else {})
         # The cluster refuses the other options that have no effect. It accepts these, which stored tasks may have.
         if spec.timezone and not spec.cron_expr and spec.timezone != "UTC":
             raise ValueError(f"option timezone: {spec.timezone!r} has no effect without cron=; use cron=, or remove it")

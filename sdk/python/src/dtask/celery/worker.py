@@ -165,7 +165,7 @@ class _Runner(dtask.Worker):
     def _is_new(self, record: logging.LogRecord) -> bool:
         """Celery has already logged the failure of a task that has started, and a retry is not an error to it."""
         kind, error_class = getattr(record, "dtask_failure", ("", ""))
-        return kind not in self._types or error_class in ("", "dtask.Fail", *NOT_STARTED_CLASSES)
+        return kind not in self._types or error_class in ("", "Error", "dtask.Fail", *NOT_STARTED_CLASSES)
 
     @asynccontextmanager
     async def _serving(self) -> AsyncIterator[None]:

@@ -35,7 +35,8 @@ _STOPS = {
 # The leader stops extending a stopped attempt's lease, but keeps the attempt open until it gets one of these outcomes.
 _STOP_OUTCOMES = (w.ATTEMPT_OUTCOME_CANCELLED, w.ATTEMPT_OUTCOME_TIMED_OUT)
 # The class of a failure without an exception, such as a crash. Without a class, clients would guess one from the text.
-_PLAIN_FAILURE = "dtask.Fail"
+# It is not dtask.Fail, which tells the cluster that the handler knew its outcome.
+_PLAIN_FAILURE = "Error"
 RESULT_BYTES_MAX = 1 << 20
 # More than a leader has under way to one worker.
 EARLY_STOPS_MAX = 1_024
