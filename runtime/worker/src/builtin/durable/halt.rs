@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use dtask_core::spec::durable::JournalError;
+use dtask_core::spec::durable::{JournalError, Suspension};
 use dtask_core::worker::HandlerExit;
 
 use super::Flow;
@@ -45,6 +45,10 @@ impl Flow {
         let is_stopping = self.is_stopping();
         let failure = |error: &str, retryable| HandlerExit::failure(error, retryable);
         let exit = match (self.halt, self.last_failure) {
+            // The error can say more than the replay's own.
+            (Some(Halt::Exit(halt)), _) if halt.suspension == Some(Suspension::Diverged) => {
+                return *halt;
+            }
             (Some(Halt::Exit(halt)), _) => *halt,
             (Some(Halt::StepFailed { name, code, line }), _) => {
                 let exit = ending(code, exit.output, delays);
