@@ -153,7 +153,7 @@ export class Attempt {
   /** What is reported: after a request to end that request decides, whatever the function says. */
   report(ending: Ending): Draft<AttemptReport> {
     const { againAfter, retryAfter, awaits, diverged } = ending;
-    let { output, isFinal } = ending;
+    let { output, isFinal, errorClass } = ending;
     const error = diverged && this.halt ? undefined : ending.error;
     let outcome: AttemptOutcome = this.halt ?? (error === undefined ? 'succeeded' : 'failed');
     if ((againAfter !== undefined || awaits || diverged) && !this.halt) outcome = 'interrupted';
@@ -161,9 +161,10 @@ export class Attempt {
     if (output.length > RESULT_MAX && outcome === 'succeeded') {
       outcome = 'failed';
       text = `RESULT_TOO_LARGE: the result exceeds ${RESULT_MAX} bytes; ${USE_STORE}`;
-      [output, isFinal] = [Buffer.alloc(0), true];
+      // The class `Fail` would tell a manual retry that the handler has had no effect.
+      [output, isFinal, errorClass] = [Buffer.alloc(0), true, 'Error'];
     }
-    const errorClass = outcome === 'failed' ? ending.errorClass || (isFinal ? 'Fail' : 'Error') : undefined;
+    errorClass = outcome === 'failed' ? errorClass || (isFinal ? 'Fail' : 'Error') : undefined;
     return {
       token: this.token,
       outcome,
