@@ -233,7 +233,6 @@ test('bad arguments cannot be caught, fail the run with advice and create no chi
   const one = { type: double, input: 1 };
   const mistakes: [RegExp, (flow: Flow) => Promise<unknown>][] = [
     [/`a`: .* option onFinish; pass { onFinish: null }/, (flow) => flow.call('a', hooked, 1)],
-    [/unknown option id/, (flow) => flow.start('a', double, 1, { id: 'x' } as never)],
     [/expected a task/, (flow) => flow.undo('a', double.run as never, 1)],
     [/input is an instance of Set/, (flow) => flow.call('a', 'note', new Set())],
     [/in step a\/1: input.at/, (flow) => flow.map('a', dated, [{ at: new Date() }, { at: 1 as never }])],
@@ -244,7 +243,6 @@ test('bad arguments cannot be caught, fail the run with advice and create no chi
     [/0 candidates/, (flow) => flow.first('a', { timeout: '1d' })],
     [/key `b` twice/, (flow) => flow.first('a', { tasks: { b: one }, events: ['b'] })],
     [/pass { type, input }/, (flow) => flow.first('a', { tasks: { b: double as never } })],
-    [/events must be an array/, (flow) => flow.first('a', { events: 'go' as never })],
     [/flow.start or flow.map/, (flow) => Promise.all([flow.call('a', double, 1), flow.call('b', double, 2)])],
   ];
   for (const [detail, body] of mistakes) {

@@ -4,7 +4,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Client, Fail, TaskFailed, Worker, durable, loop, step, task, type DurableFlow } from 'dtask';
+import { Client, Fail, TaskFailed, Worker, durable, step, task, type DurableFlow } from 'dtask';
 import { check, explore, startScheduler } from 'dtask/testing';
 
 type Body = (flow: DurableFlow) => unknown;
@@ -95,26 +95,6 @@ test('check lists every refused call that a replay reaches, and runs none of the
   );
   assert.deepEqual([process.exitCode, noted.length], [1, before]);
   await client.cancel(job.id);
-});
-
-test('check knows the step that has started, also after a finished iteration', async (t) => {
-  t.after(() => (process.exitCode = 0));
-  let failures = 1;
-  const pay = step((_, _context) => assert.ok(failures-- <= 0, new RangeError('the reply was lost')));
-  const once = loop(async (_: number, flow) => flow.done(await flow.step('pay', pay)));
-  const job = await start((flow) => flow.loop('once', 0, once).then(() => flow.event('go')));
-  assert.deepEqual((await check({ tasks: [anything], client, print: nothing })).problems, []);
-  await client.cancel(job.id);
-
-  failures = Infinity;
-  const failing = await start((flow) => flow.step('pay', pay));
-  bodies.set(failing.id, (flow) => flow.step('charge', pay));
-  const { problems } = await check({ tasks: [anything], client, print: nothing });
-  assert.match(
-    problems[0]?.error ?? 'it passed',
-    /new step `charge` without reaching the started step `pay`/,
-  );
-  await client.cancel(failing.id);
 });
 
 test('a guard that was false stays false', async () => {

@@ -9,7 +9,6 @@ import { pages } from '../../pages.js';
 import type { Runnable } from '../../task.js';
 import { TaskService as service, message } from '../../wire/schema.js';
 import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../../wire/schema.js';
-import { STARTED } from '../../worker/durable/entries.js';
 import { Writes, type Write } from '../../worker/durable/writes.js';
 import { nextToken, runAssignment, type RunOptions } from '../attempt.js';
 
@@ -113,16 +112,13 @@ async function journalOf(calls: Calls, taskId: string, run: number): Promise<Jou
   for await (const { name, kind, action, value, error, errorClass, childId, ...change } of changes) {
     if (action === 'ending') return undefined;
     if (action === 'forgotten') {
-      entries.delete(STARTED);
       for (const key of entries.keys()) if (key.startsWith(`${name}/`)) entries.delete(key);
     } else if (action === 'waiting' || SETTLED.includes(action)) {
       const state = action === 'waiting' ? 'pending' : action;
       const hasError = state === 'failed' || state === 'cancelled';
       const recorded = hasError ? Buffer.from(kind === 'child' ? `${childId}\n${error}` : error) : value;
       const earlier = entries.get(name);
-      // History does not show that a later write has displaced the started step.
-      if (!earlier && kind !== 'change') entries.delete(STARTED);
-      const fingerprint = change.fingerprint || (name === STARTED ? 0 : earlier?.fingerprint);
+      const fingerprint = change.fingerprint || earlier?.fingerprint;
       const childNumber = change.childNumber || earlier?.childNumber;
       entries.set(name, {
         name,

@@ -319,6 +319,8 @@ test('an option that would have no effect is refused, also if its call is record
     [(flow, it) => flow.event('a', it), '3d', /options must be an object/],
     [(flow, it) => flow.sleep('a', '1s', it), { signal: 1 }, /takes only 2/],
     [(flow, it) => flow.start('a', 'child', 1, it), { retires: 1 }, /unknown option retires/],
+    [(flow, it) => flow.call('a', 'child', 1, it), { id: 'x' }, /unknown option id/],
+    [(flow, it) => flow.first('a', { events: it ?? ['b'] }), 'b', /events must be an array/],
     [(flow, it) => flow.undo('a', 'child', 1, it), { retires: 1 }, /unknown option retires/],
     [(flow, it) => flow.map('a', 'child', [1], it), ANY, /unknown option anyInput/],
     [(flow, it) => flow.first('a', { events: ['b'], ...it! }), { timout: '1s' }, /unknown option timout/],
