@@ -16,7 +16,7 @@ import { performance, sleep } from './timers.js';
 import { encode, serialize, type Place } from './values.js';
 import { drive } from './waiting.js';
 import type { Draft } from './wire/message.js';
-import type { Step, TaskSpec } from './wire/schema.js';
+import type { TaskSpec } from './wire/schema.js';
 
 /** Milliseconds between two tries of tasks that wait for their unique keys. */
 const KEY_PAUSE = 500;
@@ -66,14 +66,7 @@ export function draft(
   const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
   const spec = specOf(place.type, payload, policies, when);
   if (typeof type !== 'string' && !('steps' in type) && type.durable) spec.durable = true;
-  if (typeof type === 'string' || !('steps' in type)) return spec;
-  // The cluster gives a step the labels of its workflow only if it has none of its own.
-  const merged = (step: Draft<Step>, name: 'require' | 'prefer') =>
-    Object.keys(step[name] ?? {}).length > 0 && { [name]: { ...spec[name], ...step[name] } };
-  return {
-    ...spec,
-    steps: type.steps.map((it) => ({ ...it, ...merged(it, 'require'), ...merged(it, 'prefer') })),
-  };
+  return typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec;
 }
 
 /** The spec of a one-off task. */

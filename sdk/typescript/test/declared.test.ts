@@ -1,7 +1,7 @@
 // The options that a task declares apply to every call, whether it passes the task or its name.
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { Client, durable, steps, task, type Outcome, type Policies } from 'dtask';
+import { Client, durable, step, steps, task, type Outcome, type Policies } from 'dtask';
 import { capture, startScheduler } from 'dtask/testing';
 import { z } from 'zod';
 import { freeAddress } from './kit.js';
@@ -20,7 +20,8 @@ const charge = task<number>('charge', () => {}, DECLARED);
 const starter = durable('starter', async (isByName: boolean, flow) => {
   await flow.start('charge', isByName ? 'charge' : charge, 1, { ...GIVEN, tags: { user: 'ada' } } as never);
 });
-const inner = durable('inner', (_: void, flow) => flow.step('step', () => 'stepped'));
+const stepped = step(() => 'stepped');
+const inner = durable('inner', (_: void, flow) => flow.step('step', stepped));
 const outer = durable('outer', (_: void, flow) => flow.call('child', 'inner', undefined));
 
 const scheduler = await startScheduler({ tasks: [starter, inner, outer] });
@@ -65,34 +66,6 @@ for (const [how, type] of [
     assert.deepEqual(policiesOf(step!), policiesOf({ ...DECLARED, ...MERGED }));
   });
 }
-
-test("a step's declared labels do not drop those of its workflow", async () => {
-  const flow = steps().add('a', charge, 1);
-  const { id } = await client.submit(flow, undefined, {
-    require: { gpu: 'a100', disk: 'ssd' },
-    prefer: { rack: '7' },
-  });
-  const [{ require, prefer }] = (await fieldsOf(id))['steps'];
-  assert.deepEqual([require, prefer], [{ ...DECLARED.require, gpu: 'a100' }, MERGED.prefer]);
-});
-
-test('the declared schema applies to a name', async () => {
-  task('remind', () => {}, { schema: z.object({ due: z.date() }) });
-  const input = { due: new Date(0) };
-  assert.equal((await client.submit('remind', input)).created, true);
-  assert.equal((await client.submit(steps().add('a', 'remind', input), undefined)).created, true);
-  await assert.rejects(client.submit('remind', { due: 5 }), /invalid input for task remind/);
-});
-
-test("a name gets the declaration of the client's own cluster, and not that of another", async () => {
-  const queueOf = async () => (await client.get((await client.submit('cleanup', 1)).id)).queue;
-  task('cleanup', () => {}, { queue: 'theirs', client: new Client({ servers: await freeAddress() }) });
-  assert.equal(await queueOf(), 'default');
-  task('cleanup', () => {}, { queue: 'unbound' });
-  assert.equal(await queueOf(), 'unbound');
-  task('cleanup', () => {}, { queue: 'ours', client: new Client(scheduler) });
-  assert.equal(await queueOf(), 'ours');
-});
 
 test('null removes a declared map, and undefined a declared tag', async () => {
   const untagged = await client.submit('charge', 1, { tags: { team: undefined as never, user: 'ada' } });

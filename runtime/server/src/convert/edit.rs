@@ -169,6 +169,11 @@ pub fn check_note(note: &str) -> Result<(), ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use dtask_core::spec::NewTask;
+    use dtask_core::spec::workflows::steps;
+
     use super::*;
     use crate::convert::{spec, views};
 
@@ -194,6 +199,35 @@ mod tests {
         let reset = reset.iter().map(ToString::to_string).collect();
         let edit = v1::UpdateTaskRequest { task: Some(change), reset, ..Default::default() };
         task(merge_update(task(current), &edit).expect("its fields are known"))
+    }
+
+    #[test]
+    fn step_merges_its_labels_with_those_of_its_workflow_also_after_an_update() {
+        let labels = |text: &str| {
+            let pairs = text.split(' ').filter_map(|it| it.split_once('='));
+            BTreeMap::from_iter(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        };
+        let shared = |text| v1::TaskSpec {
+            require: labels(text),
+            prefer: labels(text),
+            ..Default::default()
+        };
+        let own = labels("disk=ssd gpu=a100");
+        let (name, r#type, require, prefer) = ("a".into(), "x".into(), own.clone(), own.clone());
+        let steps = vec![v1::Step { name, r#type, require, prefer, ..Default::default() }];
+        let first = v1::TaskSpec { id: "w".into(), steps, ..shared("gpu=t4 region=eu") };
+        let moved = after(first.clone(), shared("region=us"), &[]);
+        for (shown, region) in [(task(first), "eu"), (moved, "us")] {
+            assert_eq!((&shown.steps[0].require, &shown.steps[0].prefer), (&own, &own));
+            let exported = spec_of(&shown).expect("its fields are known");
+            assert_eq!(task(exported.clone()), shown);
+            let stored = spec::new_task(exported, String::new).expect("it is legal");
+            let mut steps = steps::read(&stored.payload).expect("it is a workflow");
+            let step =
+                views::from_spec(NewTask { profile: steps.remove(0).work.profile, ..stored });
+            let merged = labels(&format!("disk=ssd gpu=a100 region={region}"));
+            assert_eq!((&step.require, &step.prefer), (&merged, &merged));
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! In the table, each step includes the settings that it inherits from the workflow. The reverse
 //! conversion omits them again, so that an update of the workflow also changes its steps.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use dtask_core::limits;
 use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
@@ -89,8 +91,8 @@ fn step(step: v1::Step, task: &v1::Task) -> Result<WorkflowStep, Vec<FieldError>
         key: step.key,
         queue: or_inherit(step.queue, &task.queue),
         priority: step.priority.or(Some(task.priority)),
-        require: or_inherit(step.require, &task.require),
-        prefer: or_inherit(step.prefer, &task.prefer),
+        require: task.require.clone().into_iter().chain(step.require).collect(),
+        prefer: task.prefer.clone().into_iter().chain(step.prefer).collect(),
         slots: step.slots.or(task.slots),
         max_retries: step.max_retries.or(Some(retries(delivery, task))),
         backoff: or_inherit(step.backoff, &task.backoff),
@@ -150,8 +152,8 @@ fn step_to_proto(step: WorkflowStep, task: &v1::Task) -> v1::Step {
         key: own.key,
         queue: unless_inherited(own.queue, &task.queue).unwrap_or_default(),
         priority: unless_inherited(own.priority, &task.priority),
-        require: unless_inherited(own.require, &task.require).unwrap_or_default(),
-        prefer: unless_inherited(own.prefer, &task.prefer).unwrap_or_default(),
+        require: own_labels(own.require, &task.require),
+        prefer: own_labels(own.prefer, &task.prefer),
         slots: unless_inherited(own.slots.unwrap_or(1), &task.slots.unwrap_or(1)),
         max_retries: unless_inherited(own.max_retries, &retries(own.delivery, task)),
         backoff: unless_inherited(own.backoff, &task.backoff).unwrap_or_default(),
@@ -181,6 +183,15 @@ fn lost_retries(delivery: i32, task: &v1::Task) -> Option<u32> {
 
 fn or_inherit<T: Clone + Default + PartialEq>(own: T, inherited: &T) -> T {
     if own == T::default() { inherited.clone() } else { own }
+}
+
+/// Removes the labels that a step has from its workflow.
+fn own_labels(
+    mut labels: BTreeMap<String, String>,
+    inherited: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    labels.retain(|name, value| inherited.get(name) != Some(value));
+    labels
 }
 
 fn unless_inherited<T: PartialEq>(own: T, inherited: &T) -> Option<T> {
