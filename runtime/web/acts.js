@@ -11,7 +11,7 @@ import { count, part, query } from './text.js';
  * @property {string} [explains]
  * @property {string[]} [ids]  the first of those that it concerns
  * @property {{label: string, act: Act}} [wider]  a checkbox that replaces it with an act on more tasks
- * @property {{field: string, act: Act}} [instead]  replaces it if the node refuses it for this field
+ * @property {Record<string, Act>} [instead]  replaces it if the node refuses it for one of these fields
  * @property {boolean} [note]  it takes a reason, for people
  * @property {number} [total]  the number of tasks of a bulk action
  * @property {boolean} [atOnce]  it can be taken back by a click, so nobody is asked
@@ -48,7 +48,7 @@ const plainRetry = (id, run) => ({
   done: `Retrying ${id}`,
 });
 
-/** If a retry cannot reuse the earlier results, the dialog asks again. @param {string} id @param {number} [run] @returns {Act} */
+/** If a retry cannot reuse the earlier results or may repeat an effect, the dialog asks again. @param {string} id @param {number} [run] @returns {Act} */
 export function retry(id, run) {
   const act = plainRetry(id, run);
   const allSteps = {
@@ -59,7 +59,15 @@ export function retry(id, run) {
     wish: { ...act.wish, body: { all_steps: true } },
     command: [...act.command, '--all-steps'],
   };
-  return { ...act, instead: { field: 'all_steps', act: allSteps } };
+  const failed = {
+    ...act,
+    explains: 'Creates a new run, although it may repeat an effect that was not undone.',
+    button: 'Retry anyway',
+    grave: true,
+    wish: { ...act.wish, body: { from_step: '/failed' } },
+    command: [...act.command, '--from=/failed'],
+  };
+  return { ...act, instead: { all_steps: allSteps, from_step: failed } };
 }
 
 /** @param {string} id @param {number} run @param {string} name  the full name of a call @returns {Act} */

@@ -50,15 +50,10 @@ async function done(act, wish, key, progress = () => true) {
     for (const sum of ['done', 'refused', 'left', 'schedule_count']) rest[sum] += answer[sum];
     rest.schedules = [...(answer.schedules ?? []), ...(rest.schedules ?? [])];
     rest.partial ||= answer.partial;
-    rest.warned += answer.warned;
-    rest.retry_warnings = [...(answer.retry_warnings ?? []), ...(rest.retry_warnings ?? [])];
     answer = rest;
   }
-  const summary = typeof act.done === 'string' ? act.done : act.done(answer);
-  const warned = answer?.warned ? `${count(answer.warned, 'task')} may repeat an effect, such as ` : '';
-  const warnings = (answer?.retry_warnings ?? []).slice(0, 3).join('; ');
-  const text = warnings ? `${summary}. Warning: ${warned}${warnings}` : summary;
-  // A long message has a command to copy, or a warning.
+  const text = typeof act.done === 'string' ? act.done : act.done(answer);
+  // A long message has a command to copy.
   say(text, text.length > 60 ? 30_000 : undefined);
   return answer ?? {};
 }
@@ -103,8 +98,7 @@ function ask(act, cluster, first) {
     } catch (error) {
       if (!(error instanceof Problem)) throw error;
       problem = error;
-      const { instead } = act;
-      if (instead && error.errors.some(({ field }) => field === instead.field)) act = instead.act;
+      act = error.errors.map(({ field }) => act.instead?.[field]).find(Boolean) ?? act;
     }
     busy = false;
     draw();

@@ -7,6 +7,7 @@ mod inputs;
 mod lost_replies;
 mod operating;
 mod retries;
+mod retry_refusals;
 mod script_cluster;
 mod scripts;
 mod steps;

@@ -51,8 +51,8 @@ fn retry_fork_and_erase(cluster: &mut Cluster) -> Result<()> {
     prints(cluster, "task retry order --from mail", 2, "no call named `mail`")?;
 
     std::fs::write(cluster.folder().join("fixed"), "")?;
-    let bulk = json(cluster, "task retry --status failed --yes")?;
-    ensure!(bulk["done"] == 1 && bulk["refused"] == 0, "{bulk}");
+    prints(cluster, "task retry --status failed --yes", 4, "the child `ship/1`")?;
+    run(cluster, "task retry order --from /failed", 0)?;
     run(cluster, "task wait order", 0)?;
     ensure!(effects(cluster)? == "b mail");
     prints(cluster, "task steps order", 0, "copied")?;
@@ -60,8 +60,12 @@ fn retry_fork_and_erase(cluster: &mut Cluster) -> Result<()> {
 
     // The second request is a repeat, although its journal could no longer be reused.
     let path = "/v1/tasks/order/retry";
+    let refused = http::post(cluster, 1, path, &json!({"run": 1}))?;
+    ensure!(refused.body.to_string().contains("a later run already repeats"), "{refused:?}");
+    ensure!(refused.body["errors"][0]["field"] == "from_step", "{refused:?}");
     for _ in 0..2 {
-        let retried = http::post(cluster, 1, path, &json!({"run": 1, "request_id": "once"}))?;
+        let again = json!({"run": 1, "from_step": "/failed", "request_id": "once"});
+        let retried = http::post(cluster, 1, path, &again)?;
         ensure!(retried.body["runs_count"] == 3, "{retried:?}");
     }
     run(cluster, "task wait order", 0)?;

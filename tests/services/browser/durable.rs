@@ -46,11 +46,11 @@ pub(super) fn journal(ui: &UiFixture) -> Result<()> {
     )?;
     ui.browser.click(".journal .item a", "ship/0")?;
     ui.shows("Child in")?;
-    retry_warning(ui)?;
+    refused_retry(ui)?;
     ui.check_no_errors("a durable run")
 }
 
-fn retry_warning(ui: &UiFixture) -> Result<()> {
+fn refused_retry(ui: &UiFixture) -> Result<()> {
     let script = r#""$0" flow call pay --max-retries 0 -- test "$DTASK_TASK_RUN" = 2"#;
     let payload = json!({"argv": ["sh", "-c", script, binary("dtask")]});
     let task = json!({"id": "pay", "type": "exec", "durable": true, "payload": payload});
@@ -59,5 +59,7 @@ fn retry_warning(ui: &UiFixture) -> Result<()> {
     ui.browser.click("button", "Retry this run")?;
     ui.shows("Retry run 1 of pay?")?;
     ui.browser.click("dialog button", "Retry")?;
-    ui.shows("Retrying pay. Warning: the child pay~child.")
+    ui.shows("would start again with a new id")?;
+    ui.browser.click("dialog button", "Retry anyway")?;
+    ui.shows("Retrying pay")
 }

@@ -7,7 +7,9 @@ use alloc::string::{String, ToString as _};
 
 use bytes::Bytes;
 
-use super::{EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, step_of_timer};
+use super::{
+    EntryKind, EntryState, Fingerprint, JournalChanges, JournalEntry, StepInput, step_of_timer,
+};
 use crate::id::RunNumber;
 
 /// The names of the entry, by [`StartedStep::reads_key`]. No call can have them.
@@ -93,9 +95,17 @@ impl KeptKey {
         format!("{step}{KEPT_KEY}")
     }
 
-    /// Whether a call with this fingerprint has the key. Surroundings count if the entry has any.
-    pub fn is_for(&self, input: Fingerprint) -> bool {
-        [input.bits(), input.bits() & u64::from(u32::MAX)].contains(&self.input.bits())
+    /// Whether a step that has started with this fingerprint had the key, by
+    /// [`StepInput::matches`]. That is unknown if it depends on the step's earlier hash.
+    pub fn was_for(&self, started: Fingerprint) -> Option<bool> {
+        let (with_own_hash, without_hash) =
+            (StepInput::new(started, started), StepInput::new(started, Fingerprint::NONE));
+        let is_match = with_own_hash.matches(self.input);
+        if without_hash.fingerprint() != started {
+            // Release 0.4.0 also compared the other bits, if the entry had any.
+            return Some(is_match && (self.input == started || self.input.bits() >> 32 == 0));
+        }
+        (is_match || !without_hash.matches(self.input)).then_some(is_match)
     }
 
     /// The inverse of [`Self::name_for`].

@@ -156,10 +156,6 @@ pub(crate) async fn run(
     request.page_size = Some(paced.unwrap_or(page_size).min(page_size));
     let done = run_pages(client, request, total).await?;
     out.show(&done, |done| report::result(act, done))?;
-    if done.warned > 0 {
-        out::note(&format!("warning: {} may repeat an effect:", counted(done.warned, "task")));
-        done.retry_warnings.iter().for_each(|it| out::note(&format!("  {it}")));
-    }
     if act == Act::Erase && done.done > 0 {
         out::note(
             "note: copies remain in the nodes' logs and in backups, and the workers' logs and \
@@ -294,9 +290,6 @@ fn add(sum: &mut v1::ActOnTasksResponse, page: v1::ActOnTasksResponse) {
     sum.schedules.extend(page.schedules);
     sum.kept_schedules += page.kept_schedules;
     sum.kept_steps += page.kept_steps;
-    sum.warned += page.warned;
-    sum.retry_warnings.extend(page.retry_warnings);
-    sum.retry_warnings.truncate(MAX_KEPT);
     sum.faults.extend(page.faults);
     sum.faults.truncate(MAX_KEPT);
 }

@@ -194,7 +194,8 @@ pub(crate) enum TaskCommand {
         all_steps: bool,
         /// For a durable task, the first call to run again, as named by `dtask task steps`. The
         /// results of earlier calls are reused, and later steps get new idempotency keys. `/failed`
-        /// selects the same calls as a plain retry, even if the payload has changed
+        /// selects the same calls as a plain retry, even if the payload has changed or an effect may
+        /// be repeated
         #[arg(long, value_name = "NAME", conflicts_with = "all_steps")]
         #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         from: Option<String>,

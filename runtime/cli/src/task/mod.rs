@@ -185,7 +185,6 @@ impl TaskCommand {
                 if task.durable && out.is_table() {
                     durable::note_reused(client, &task).await;
                 }
-                task.retry_warnings.iter().for_each(|it| note(&format!("warning: {it}")));
                 out.show(&task, status_line)
             }
             Self::Backfill { id, from, to, parallel, stop, dry_run } => {

@@ -147,10 +147,6 @@ impl Client {
             sum.errors
                 .extend(page.faults.into_iter().map(error).take(ERRORS_MAX - sum.errors.len()));
             is_partial |= page.partial;
-            if page.warned > 0 {
-                let (count, first) = (page.warned, page.retry_warnings.join("; "));
-                tracing::warn!("{count} of the retried tasks may repeat an effect: {first}");
-            }
             // A node sets `erasing` only if the request has erased a task.
             if page.done > 0 {
                 sum.erasing = page.erasing;

@@ -230,10 +230,7 @@ impl Client {
                 .retry_task(v1::RetryTaskRequest { retry: to.is_resend, ..request.clone() })
                 .await
         });
-        for warning in retried.await?.retry_warnings {
-            tracing::warn!(task = request.id, "{warning}");
-        }
-        Ok(())
+        retried.await.map(drop)
     }
 
     async fn send_cancel(&self, id: &str, run: Option<u32>) -> Result<(), Error> {

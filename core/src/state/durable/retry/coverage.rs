@@ -13,7 +13,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
 use super::unfinished::is_work;
-use crate::spec::durable::{EntryKind, EntryState, JournalEntry, event_of};
+use crate::spec::durable::{EntryKind, EntryState, JournalEntry};
 
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
@@ -21,13 +21,10 @@ pub(super) struct Coverage {
     pub(super) before_undos: Option<Box<str>>,
     /// The first later call that has succeeded and is not covered.
     pub(super) without_undo: Option<Box<str>>,
-    /// The first such step that has used its idempotency key, and so has probably had an effect.
-    pub(super) keyed_without_undo: Option<Box<str>>,
-    /// The first step that has used its key and may have had its effect, covered or not.
-    pub(super) keyed: Option<Box<str>>,
-    /// The first step that is not covered, has used its key, and has failed without knowing whether
-    /// it had its effect.
-    pub(super) keyed_failure: Option<Box<str>>,
+    /// The first step or forgotten child that has failed without knowing whether it had its effect.
+    pub(super) in_doubt: Option<Box<str>>,
+    /// The first such call that is not covered.
+    pub(super) in_doubt_without_undo: Option<Box<str>>,
     has_undo: bool,
     /// No work has followed the latest undo. Several in a row may all belong to one call.
     pub(super) is_undo_unused: bool,
@@ -57,19 +54,11 @@ impl Coverage {
         }
     }
 
-    /// Takes a step that has used its key and succeeded, after [`Self::add`] has.
-    pub(super) fn add_keyed(&mut self, step: &str) {
-        self.keyed.get_or_insert_with(|| step.into());
-        if self.has_undo && !self.covers(event_of(step)) {
-            self.keyed_without_undo.get_or_insert_with(|| step.into());
-        }
-    }
-
-    /// Like [`Self::add_keyed`], for a step that may have lost its reply.
-    pub(super) fn add_keyed_failure(&mut self, step: &str) {
-        self.keyed.get_or_insert_with(|| step.into());
-        if !self.covers(event_of(step)) {
-            self.keyed_failure.get_or_insert_with(|| step.into());
+    /// Takes a failure that may have had its effect, after [`Self::add`] has.
+    pub(super) fn add_doubt(&mut self, name: &str, call: &str) {
+        self.in_doubt.get_or_insert_with(|| name.into());
+        if !self.covers(call) {
+            self.in_doubt_without_undo.get_or_insert_with(|| name.into());
         }
     }
 

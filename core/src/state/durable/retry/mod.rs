@@ -14,7 +14,8 @@ use bytes::Bytes;
 
 use self::coverage::Coverage;
 pub use self::risks::RepeatedWork;
-use crate::id::RunNumber;
+use self::unfinished::is_child_in_doubt;
+use crate::id::{RunNumber, Token};
 use crate::seeded_bugs::Bug;
 use crate::spec::durable::{
     self, EntryKind, EntryState, JournalEntry, KeptKey, StartedStep, is_below,
@@ -100,6 +101,8 @@ pub struct JournalCopy {
     key_run: Option<RunNumber>,
     /// The started step, and the position of its first row since the latest write.
     started: Option<(u64, StartedStep)>,
+    /// The latest step that got no entry from the attempt that first started it, and that attempt.
+    unanswered: Option<(Box<str>, Option<Token>)>,
 }
 
 #[derive(Debug)]
@@ -138,6 +141,11 @@ fn loop_of_state(entry: &JournalEntry) -> Option<&str> {
     entry.name.rsplit_once('/').map(|(scope, _)| scope).filter(|_| is_state)
 }
 
+fn is_changed_guard(entry: &JournalEntry) -> bool {
+    let own = entry.name.rsplit('/').next().unwrap_or_default();
+    entry.kind == EntryKind::Change && own.split('#').nth(1) == Some("changed")
+}
+
 impl JournalCopy {
     pub fn new(repeat: Repeat<'_>) -> Self {
         let from = if let Repeat::From(name) = repeat { Some(name.into()) } else { None };
@@ -157,8 +165,7 @@ impl JournalCopy {
         self.is_restored |= row.action == JournalAction::Restored;
         self.has_written_since_restore |= self.is_restored && is_entry && row.token.is_some();
         self.note_inputs(row);
-        let has_used_key =
-            self.started.as_ref().is_some_and(|(_, it)| it.reads_key && it.name == row.name);
+        let has_started = self.started.as_ref().is_some_and(|(_, it)| it.name == row.name);
         self.note_started(row);
         match (row.kind, row.action.state()) {
             (Some(EntryKind::Compensation), Some(EntryState::Failed | EntryState::Cancelled)) => {
@@ -172,10 +179,8 @@ impl JournalCopy {
                     row.token.is_none() && self.ends_iteration_of_from(&entry);
                 self.add_entry(entry.clone());
                 self.note_coverage(&entry, row.token.is_none());
-                if has_used_key && state == EntryState::Succeeded {
-                    self.coverage.add_keyed(&entry.name);
-                } else if has_used_key && !self.has_given_up(&entry.name) {
-                    self.coverage.add_keyed_failure(&entry.name);
+                if has_started && state == EntryState::Failed && !self.has_given_up(&entry.name) {
+                    self.coverage.add_doubt(&entry.name, durable::event_of(&entry.name));
                 }
             }
             _ if row.action == JournalAction::Forgotten && !self.has_reached_from => {
@@ -284,6 +289,12 @@ impl JournalCopy {
 
     fn forget(&mut self, scope: &str) {
         let below = Box::from(format!("{scope}/"))..Box::from(format!("{scope}0"));
+        for (name, _) in
+            self.entries.range(below.clone()).filter(|(_, it)| is_child_in_doubt(&it.entry))
+        {
+            let call = durable::event_of(self.call_of(name));
+            self.coverage.add_doubt(name, call);
+        }
         let mut released = Vec::<Box<str>>::new();
         for (_, Recorded { entry, added, .. }) in self.entries.extract_if(below, |_, _| true) {
             released.extend(entry.released_undo().filter(|it| is_below(it, scope)).map(Into::into));
@@ -303,8 +314,13 @@ impl JournalCopy {
         } else if self.has_written_since_restore {
             return Err(CopyError::Restored);
         }
-        let mut rows =
-            if self.repeats_all { Vec::new() } else { self.reused_rows(target.is_latest)? };
+        let key_run = target.key_run.filter(|_| self.from.is_none() && !self.repeats_all);
+        let keeps_key = key_run.is_some_and(|run| self.kept_keys(run).next().is_some());
+        let mut rows = if self.repeats_all {
+            Vec::new()
+        } else {
+            self.reused_rows(target.is_latest, keeps_key)?
+        };
         let hashes = self.payload_hash.zip(target.payload.map(JournalChange::hash_payload));
         let has_other_payload = hashes.is_some_and(|(old, new)| old != new);
         if has_other_payload && (!rows.is_empty() || self.has_open_key()) {
@@ -312,8 +328,12 @@ impl JournalCopy {
         }
         // The failed step may have had its effect, and only lost the reply. No later step has run,
         // so those can have the old keys too.
-        let is_plain = self.from.is_none() && !self.repeats_all && !has_other_payload;
-        match target.key_run.filter(|_| is_plain).map(|own| self.key_run.unwrap_or(own)) {
+        let key_run = key_run.filter(|_| !has_other_payload).map(|own| self.key_run.unwrap_or(own));
+        if key_run.and(self.resumed_step()).is_none() {
+            // Older code would ignore a guard that nothing follows, and record the old branch.
+            while rows.pop_if(|row| row.entry().is_some_and(is_changed_guard)).is_some() {}
+        }
+        match key_run {
             Some(run) if self.is_compensated() => {
                 rows.extend(self.kept_keys(run).map(|it| CopiedRow::Entry(it.entry())));
             }
@@ -337,8 +357,13 @@ impl JournalCopy {
         }
     }
 
-    /// Upholds S125: a success is reused unless it is compensated, or at or after `from`.
-    fn reused_rows(&mut self, is_latest: bool) -> Result<Vec<CopiedRow>, CopyError> {
+    /// Upholds S125: a success is reused unless it is compensated, or at or after `from`. With
+    /// `keeps_key`, the retry keeps the key of a step in doubt after a compensation.
+    fn reused_rows(
+        &mut self,
+        is_latest: bool,
+        keeps_key: bool,
+    ) -> Result<Vec<CopiedRow>, CopyError> {
         if let Some(from) = self.from.as_ref().filter(|_| !self.has_reached_from) {
             return Err(CopyError::UnknownCall(from.clone()));
         } else if let Some(from) = self.from.as_ref().filter(|from| self.is_map_item(from)) {
@@ -364,7 +389,8 @@ impl JournalCopy {
         let Some(undo) = undone.filter(|_| !Bug::RetryReusesUndoneStep.is_on()).cloned() else {
             return Ok(rows.into_values().collect());
         };
-        let without_undo = self.coverage.keyed_without_undo.take();
+        // The other way out, `Repeat::All`, would lose that key and repeat a second effect.
+        let without_undo = self.coverage.without_undo.take().filter(|_| !keeps_key);
         match (self.released.take(), without_undo, self.coverage.before_undos.take()) {
             _ if self.from.is_some() => Err(CopyError::Compensated(undo)),
             (Some(released), ..) => Err(CopyError::Released(released)),

@@ -5,36 +5,37 @@ use alloc::vec::Vec;
 
 use super::unfinished::is_work;
 use super::{JournalCopy, Recorded};
+use crate::id::RunNumber;
 use crate::spec::durable::EntryState;
 
-/// A call, by its full name. A plain retry is refused for the first two kinds, and warns otherwise.
+/// A call, by its full name. A plain retry is refused for each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepeatedWork {
-    /// Its effect would very probably happen twice.
+    /// It is an undo that has failed or was released, or work from before the first undo.
     Harmful(Box<str>),
-    /// It has used its idempotency key, and may have lost the reply. A new key could repeat its
-    /// effect, and the old one could skip an effect that a compensation has undone.
-    KeyInDoubt(Box<str>),
-    /// It has succeeded, but may have no effect or be safe to repeat.
+    /// It has succeeded, and no compensation covers it.
     Done(Box<str>),
-    /// It has no recorded success, and nothing shows that it has an effect.
+    /// It may have had its effect, and a retry can keep its idempotency key. Only the caller knows
+    /// whether that is right, because the key would skip an effect that a compensation has undone.
+    KeyInDoubt(Box<str>),
+    /// It may have had its effect, and a retry cannot keep its key.
     InDoubt(Box<str>),
 }
 
 impl JournalCopy {
-    /// One call of each kind, gravest first. With `is_covered`, the compensation of an ancestor
-    /// covers the run, so its successes count as undone, unless their own compensation has failed
-    /// or was released.
+    /// One call of each kind. With `is_covered`, the compensation of an ancestor covers the run, so
+    /// its work counts as undone, unless its own compensation has failed or was released.
     pub fn repeated_work(&self, is_covered: bool) -> Vec<RepeatedWork> {
         let coverage = &self.coverage;
         let not_undone = self.failed_compensation.as_ref().or(self.released.as_ref());
-        let (harmful, done, open) = if is_covered {
-            (not_undone, None, None)
-        } else if self.is_compensated() {
-            let uncovered = coverage.before_undos.as_ref().or(coverage.keyed_without_undo.as_ref());
+        if is_covered {
+            return Vec::from_iter(not_undone.cloned().map(RepeatedWork::Harmful));
+        }
+        let (harmful, done, failure, open) = if self.is_compensated() {
             (
-                not_undone.or(uncovered),
+                not_undone.or(coverage.before_undos.as_ref()),
                 coverage.without_undo.as_ref(),
+                coverage.in_doubt_without_undo.as_deref(),
                 self.open_step_without_undo(),
             )
         } else {
@@ -42,17 +43,17 @@ impl JournalCopy {
                 is_work(entry) && entry.state == EntryState::Succeeded
             });
             let last = done.max_by_key(|it| it.added).map(|it| &it.entry.name);
-            (coverage.keyed.as_ref(), last, self.open_step().map(|(_, step)| step))
+            (None, last, coverage.in_doubt.as_deref(), self.open_step().map(|(_, step)| step))
         };
-        let keyed = (open.filter(|step| step.reads_key).map(|step| step.name.clone()))
-            .or_else(|| coverage.keyed_failure.clone().filter(|_| !is_covered))
-            .or_else(|| self.unused_keys().next().map(|it| it.step));
-        let other = self.displaced_step().or(open.filter(|it| !it.reads_key).map(|it| &*it.name));
+        // The run in the keys does not matter here.
+        let kept = Vec::from_iter(self.kept_keys(RunNumber(1)).map(|it| it.step));
+        let mut doubts = [failure, self.displaced_step(), open.map(|it| &*it.name)].into_iter();
+        let lost = doubts.find_map(|it| it.filter(|name| kept.iter().all(|it| **it != **name)));
         let found = [
             harmful.cloned().map(RepeatedWork::Harmful),
-            keyed.map(RepeatedWork::KeyInDoubt),
             done.cloned().map(RepeatedWork::Done),
-            other.map(|step| RepeatedWork::InDoubt(step.into())),
+            kept.last().cloned().map(RepeatedWork::KeyInDoubt),
+            lost.map(|step| RepeatedWork::InDoubt(step.into())),
         ];
         found.into_iter().flatten().collect()
     }

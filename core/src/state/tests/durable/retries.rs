@@ -4,9 +4,10 @@ use alloc::string::String;
 
 use super::children::task_entry;
 use super::*;
-use crate::member::LEVEL_4;
-use crate::spec::durable::EntryKind::{Child, First, Map, Undo};
+use crate::member::{LEVEL_4, LEVEL_5};
+use crate::spec::durable::EntryKind::{Change, Child, First, Map, Undo};
 use crate::spec::durable::EntryState::Failed;
+use crate::spec::durable::{Fingerprint, KeptKey, StartedStep, StepInput};
 use crate::state::{
     CopyError, CopyTarget, JournalChange, JournalCopy, OriginalRun, Repeat, RepeatedWork, Rerun,
     RerunKind,
@@ -125,8 +126,7 @@ fn undo_covers_only_the_calls_with_the_name_of_the_next_one() {
         run.complete(run.spawned("unreserve"), AttemptOutcome::Succeeded, "");
         let repeated = run.rows().repeated_work(false);
         assert_eq!(repeated, Vec::from_iter(uncovered.map(|it| RepeatedWork::Done(it.into()))));
-        // Release 0.3.0 accepted this retry, and nothing shows that the steps have effects.
-        assert_eq!(run.retry(None).as_deref(), Ok(""));
+        assert_eq!(run.retry(None).err(), uncovered.map(|it| CopyError::WithoutUndo(it.into())));
     }
 }
 
@@ -260,5 +260,152 @@ fn retry_starts_at_an_inherited_inner_loop_only_if_the_outer_iteration_is_open()
         run.retry(None).expect("a plain retry is accepted");
         run.rig.end(run.token, AttemptOutcome::Succeeded);
         assert_eq!(run.retry(Some("l/2/m")), expected, "{outer:?}");
+    }
+}
+
+fn at_level_5() -> Run {
+    let run = Run::new();
+    Run { rig: run.rig.at_level(LEVEL_5), ..run }
+}
+
+fn input(text: &str) -> Fingerprint {
+    StepInput::new(Fingerprint::of_input(text.as_bytes()), Fingerprint::NONE).fingerprint()
+}
+
+fn started(name: &str) -> JournalEntry {
+    StartedStep { name: name.into(), input: input("a"), reads_key: true }.entry()
+}
+
+fn done(name: &str) -> JournalEntry {
+    result(name, Step, "").with_fingerprint(input("a"))
+}
+
+fn gave_up(name: &str) -> JournalEntry {
+    failed_step(name).with_error_class("Fail")
+}
+
+/// A run that registers `undo`, starts `reserve`, makes these writes, and is then compensated.
+fn compensated(writes: Vec<Vec<JournalEntry>>) -> Run {
+    let mut run = at_level_5();
+    run.spawn(vec![task_entry("undo", Undo)]);
+    run.add(started("reserve"));
+    for write in writes {
+        assert_eq!(run.change(None, write), Applied::Done);
+    }
+    run.fail();
+    run.complete(run.spawned("undo"), AttemptOutcome::Succeeded, "");
+    run
+}
+
+#[test]
+fn saga_whose_last_step_gave_up_starts_over_also_with_held_results() {
+    let mut run = compensated(vec![vec![done("reserve"), started("ship")], vec![gave_up("ship")]]);
+    assert_eq!(run.rows().repeated_work(false), []);
+    assert_eq!(run.retry(None).as_deref(), Ok(""));
+}
+
+#[test]
+fn step_of_a_user_is_work_even_with_the_name_uuid() {
+    for (step, refusal) in [(done("uuid"), Some("uuid")), (result("uuid", Step, ""), None)] {
+        let mut run = compensated(vec![vec![done("reserve")], vec![step]]);
+        assert_eq!(run.retry(None).err(), refusal.map(|it| CopyError::WithoutUndo(it.into())));
+    }
+}
+
+#[test]
+fn step_in_doubt_can_keep_its_key_although_a_success_is_repeated() {
+    let mut run = compensated(vec![
+        vec![done("reserve"), started("look")],
+        vec![done("look"), started("pay")],
+    ]);
+    let repeated = [RepeatedWork::Done("look".into()), RepeatedWork::KeyInDoubt("pay".into())];
+    assert_eq!(run.rows().repeated_work(false), repeated);
+    assert_eq!(run.retry(None).as_deref(), Ok("pay#key:Succeeded"));
+}
+
+#[test]
+fn step_that_gives_up_after_a_lost_attempt_is_in_doubt() {
+    let mut run = at_level_5();
+    run.add(started("pay"));
+    run.rig.end(run.token, AttemptOutcome::Interrupted);
+    run.resume();
+    run.add(started("pay"));
+    run.add(gave_up("pay"));
+    run.fail();
+    assert_eq!(run.rows().repeated_work(false), [RepeatedWork::KeyInDoubt("pay".into())]);
+}
+
+#[test]
+fn child_in_doubt_is_remembered_after_its_iteration() {
+    let mut run = at_level_5();
+    run.spawn(vec![task_entry("undo", Undo)]);
+    run.add(done("reserve"));
+    let child = run.spawn(vec![task_entry("l/1/pay", Child)])[0];
+    run.complete(child, AttemptOutcome::Failed, "");
+    assert_eq!(run.change(Some("l"), vec![result("l", Loop, "")]), Applied::Done);
+    run.fail();
+    run.complete(run.spawned("undo"), AttemptOutcome::Succeeded, "");
+    assert_eq!(run.rows().repeated_work(false), [RepeatedWork::InDoubt("l/1/pay".into())]);
+}
+
+#[test]
+fn guard_is_reused_only_with_a_later_call() {
+    let with_step = "a:Succeeded v2#changed:Succeeded #started:Succeeded";
+    for (end, from, expected) in [
+        (None, None, with_step),
+        (Some(gave_up("pay")), None, "a:Succeeded"),
+        (Some(done("pay")), Some("pay"), "a:Succeeded"),
+    ] {
+        let mut run = at_level_5();
+        run.add(done("a"));
+        let guard = result("v2#changed", Change, "");
+        assert_eq!(run.change(None, vec![guard, started("pay")]), Applied::Done);
+        end.into_iter().for_each(|it| run.add(it));
+        run.fail();
+        assert_eq!(run.retry(from).as_deref(), Ok(expected));
+    }
+}
+
+#[test]
+fn started_step_survives_a_retry_that_never_writes_its_reset_child() {
+    let mut run = at_level_5();
+    run.spawn(vec![task_entry("c", Child)]);
+    run.add(started("pay"));
+    for _ in 0..2 {
+        run.fail();
+        assert_eq!(run.retry(None).as_deref(), Ok("c:Reset #started:Succeeded"));
+    }
+}
+
+#[test]
+fn step_that_starts_again_after_a_restore_is_dropped_if_history_has_passed_it() {
+    for (step, is_passed) in [("a", true), ("l/1/pay", true), ("l/2/pay", false)] {
+        let mut run = at_level_5();
+        run.add(done("a"));
+        run.add(done("l/1/pay"));
+        assert_eq!(run.change(Some("l"), vec![result("l/2", Loop, "")]), Applied::Done);
+        let (_, last) = run.rig.state.journal_changes_after(0).last().expect("it has rows");
+        let row = JournalChange { name: step.into(), kind: Some(Step), ..last.clone() };
+        let mut copy = run.rows();
+        copy.add(&JournalChange { action: JournalAction::Restored, kind: None, ..row.clone() });
+        copy.add(&JournalChange { action: JournalAction::Started, value: "key".into(), ..row });
+        assert_eq!(copy.has_open_key(), !is_passed, "{step}");
+    }
+}
+
+#[test]
+fn kept_key_of_the_last_release_is_passed_on_only_if_it_is_known_to_match() {
+    let old = |text: &str| Fingerprint::of_input(text.as_bytes());
+    for (kept, started, expected) in [
+        (input("a"), input("a"), Some(true)),
+        (input("a"), input("b"), Some(false)),
+        (input("a"), Fingerprint::NONE, Some(true)),
+        (old("a"), old("a"), Some(true)),
+        (old("a"), old("b"), Some(false)),
+        (old("a"), input("a"), Some(true)),
+        (old("a"), input("b"), None),
+    ] {
+        let key = KeptKey { step: "pay".into(), input: kept, run: RunNumber(1) };
+        assert_eq!(key.was_for(started), expected, "{kept:?} {started:?}");
     }
 }

@@ -9,7 +9,7 @@ use super::archived::Batched;
 use super::dependents::waves;
 use super::erase::ErasedWorkflows;
 use super::one::{CONCURRENCY, RETRY_MAX, is_unknown, retry_delay};
-use super::response::{count_as_left, count_schedule, refuse, warn};
+use super::response::{count_as_left, count_schedule, refuse};
 use crate::service::Api;
 
 impl Api {
@@ -54,8 +54,8 @@ impl Api {
             actions.push(async move {
                 // This future is large, and most tasks do not need it.
                 let done = match batched {
-                    Batched::Done => Ok(Some(Vec::new())),
-                    Batched::Changed => Ok(None),
+                    Batched::Done => Ok(true),
+                    Batched::Changed => Ok(false),
                     Batched::Skipped | Batched::Unknown => {
                         Box::pin(self.act_with_retries(request, &task, batched, until)).await
                     }
@@ -66,13 +66,12 @@ impl Api {
         let (mut actions, mut transient) = (stream::iter(actions).buffered(CONCURRENCY), None);
         while let Some((done, task)) = actions.next().await {
             let api_error = match done {
-                Ok(Some(warnings)) => {
+                Ok(true) => {
                     response.done += 1;
-                    warn(response, &task.id, &warnings);
                     count_schedule(&task, response);
                     continue;
                 }
-                Ok(None) => {
+                Ok(false) => {
                     erased.remove(&task.id);
                     count_as_left(response);
                     continue;

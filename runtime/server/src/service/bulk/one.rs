@@ -18,28 +18,28 @@ pub(super) const RETRY_MAX: Duration = Duration::from_secs(5);
 
 impl Api {
     /// Applies the action to one task, and retries transient errors, which the request id makes
-    /// safe. Returns its warnings, or `None` if the task has changed since its selection.
+    /// safe. Returns false if the task has changed since its selection.
     pub(super) async fn act_with_retries(
         &self,
         request: &v1::ActOnTasksRequest,
         task: &v1::Task,
         batched: Batched,
         until: Instant,
-    ) -> Result<Option<Vec<String>>, ApiError> {
+    ) -> Result<bool, ApiError> {
         // After a try with an unknown outcome, a change may be this action's own.
         let mut was_tried = batched == Batched::Unknown;
         loop {
             let again = request.retry || was_tried;
             let act = async {
                 if !was_tried && self.has_changed(request.act(), task).await? {
-                    return Ok(None);
+                    return Ok(false);
                 }
-                self.act_on_one(request, task, again).await.map(Some)
+                self.act_on_one(request, task, again).await.map(|()| true)
             };
             let error = match act.await {
                 Ok(done) => return Ok(done),
                 // An earlier try deleted it, and the reply was lost.
-                Err(error) if again && is_gone(request, &error.0) => return Ok(Some(Vec::new())),
+                Err(error) if again && is_gone(request, &error.0) => return Ok(true),
                 Err(error) => error,
             };
             match retry_delay(&error) {
@@ -59,7 +59,7 @@ impl Api {
         request: &v1::ActOnTasksRequest,
         task: &v1::Task,
         retry: bool,
-    ) -> Result<Vec<String>, ApiError> {
+    ) -> Result<(), ApiError> {
         let id = task.id.clone();
         let request_id = archived::request_id(request, task);
         let done = match request.act() {
@@ -76,7 +76,7 @@ impl Api {
                 let cancel = request.cancel;
                 self.call::<op::DeleteTask>(v1::DeleteTaskRequest { id, cancel }).await
             }
-            Act::Erase => return Box::pin(self.erase_task(task)).await.map(|()| Vec::new()),
+            Act::Erase => return Box::pin(self.erase_task(task)).await,
             Act::Pause => {
                 let note = request.note.clone();
                 self.call::<op::PauseTask>(v1::PauseTaskRequest { id, note }).await
@@ -86,7 +86,7 @@ impl Api {
                 self.call::<op::ResumeTask>(v1::ResumeTaskRequest { id, missed }).await
             }
         };
-        done.map(|task| task.retry_warnings)
+        done.map(drop)
     }
 }
 

@@ -32,13 +32,6 @@ pub(super) fn refuse(response: &mut v1::ActOnTasksResponse, refused: v1::Refused
     }
 }
 
-/// Counts a task with warnings, and lists them if it is among the first.
-pub(super) fn warn(response: &mut v1::ActOnTasksResponse, id: &str, warnings: &[String]) {
-    response.warned += u32::from(!warnings.is_empty());
-    let room = NAMED_MAX - response.retry_warnings.len();
-    response.retry_warnings.extend(warnings.iter().take(room).map(|it| format!("{id}: {it}")));
-}
-
 /// Counts and names a selected or changed task, if it is a schedule.
 pub(super) fn count_schedule(task: &v1::Task, response: &mut v1::ActOnTasksResponse) {
     if !is_schedule(task) {

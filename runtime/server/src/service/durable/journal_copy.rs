@@ -13,8 +13,8 @@ use tonic::Code;
 use crate::service::Api;
 
 pub(super) const PAGE_ROWS: u32 = 2_000;
-/// The `from_step` that repeats the same calls as a plain retry, even with another payload. No full
-/// name starts with `/`.
+/// The `from_step` that repeats the same calls as a plain retry, even with another payload or if
+/// it may repeat an effect. No full name starts with `/`.
 pub(super) const FROM_FAILED: &str = "/failed";
 pub(super) const ALL_STEPS: &str =
     "to run every step again, retry the task with `--all-steps` or `all_steps`";

@@ -20,8 +20,7 @@
 //! - A list is less strict. It returns the rows that history has, and is marked `partial`.
 //! - A retry does not keep the old idempotency keys if its payload may have changed, because a
 //!   receiver could then skip the work for the new input.
-//! - A plain retry is refused if an effect that used an idempotency key could happen again with a
-//!   new key. If that cannot be determined, the response has a warning.
+//! - A plain retry is refused if it may repeat an effect with a new idempotency key.
 //! - A retry whose journal cannot be reused still goes to the leader, with the input from
 //!   [`unusable`]. It may be the resend of a request that was applied, which only the leader knows
 //!   (P8.3).
@@ -32,7 +31,7 @@
 //!
 //! 1. A follower forwards the request, because a journal can be long, and only the leader reads it.
 //! 2. `read_journal` waits for history, and adds the rows of run 1 to a `JournalCopy`.
-//! 3. `check_repeated_work` finds no compensation and no failed child, so there is no warning.
+//! 3. `repeated_effects` finds no compensation and no failed child, so nothing is at risk.
 //! 4. `run_with_journal` returns the inputs of run 1, with a journal that has the result of
 //!    `charge`.
 //! 5. The mutation carries those inputs. Run 2 replays `charge`, and runs `ship` again with the

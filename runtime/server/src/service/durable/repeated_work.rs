@@ -1,167 +1,116 @@
-//! Checks the work that the plain retry of a durable run does again. The retry is refused if an
-//! effect that used an idempotency key is at stake, and gets a warning if DTask cannot tell.
+//! Finds the effects that the plain retry of a durable run may repeat, which are the reasons to
+//! refuse it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use dtask_client::api::ApiError;
 use dtask_core::spec::role;
-use dtask_core::state::{JournalCopy, RepeatedWork};
+use dtask_core::state::view::TaskView;
+use dtask_core::state::{CopyError, JournalCopy, RepeatedWork};
 
-use super::journal_copy::{ALL_STEPS, FROM_FAILED};
 use crate::service::Api;
 use crate::service::reads::one::optional;
 
 const CHILDREN_PER_QUERY: usize = 1_000;
 
-/// The id of a child that starts again, and whether a compensation covers it.
-type Child = (Box<str>, bool);
-
 impl Api {
-    /// Returns the warnings of a plain retry of the task `id`, unless it is refused.
-    pub(super) async fn check_repeated_work(
+    /// Describes one call of each kind, so that a caller who accepts one risk knows of the others.
+    pub(super) async fn repeated_effects(
         &self,
         id: &str,
         run: &JournalCopy,
     ) -> Result<Vec<String>, ApiError> {
-        let mut warnings = Vec::new();
-        for work in if run.is_compensated() { run.repeated_work(false) } else { Vec::new() } {
-            warnings.push(match work {
-                // `JournalCopy::finish` refuses this, with the precise cause.
-                RepeatedWork::Harmful(_) => return Ok(Vec::new()),
-                RepeatedWork::KeyInDoubt(step) => return Err(key_in_doubt(&step)),
-                RepeatedWork::Done(call) => format!(
-                    "`{call}` has succeeded and has no `undo` right before it, but runs again, so \
-                     its effect may happen twice"
-                ),
-                RepeatedWork::InDoubt(step) => format!(
-                    "`{step}` has no `undo` right before it and gets a new idempotency key, so an \
-                     effect that it had before it failed would happen twice"
-                ),
-            });
-        }
-        let failed = run.failed_children(run.is_compensated());
-        let failed = failed.map(|(id, is_covered)| (id.into(), is_covered));
-        let (mut durable, plain) = self.split_durable(failed.collect()).await?;
-        let mut uncovered = plain.iter().filter(|(_, is_covered)| !is_covered);
-        if let Some((id, _)) = uncovered.next() {
-            let more = match uncovered.count() {
-                0 => String::new(),
-                more => format!(", as do {more} more"),
-            };
-            // After a compensation, `uuid` runs again too.
-            let unless = if run.is_compensated() { "" } else { ", unless its input has a key" };
-            warnings.push(format!(
-                "the child {id} starts again with a new id{more}, so an effect that it had before \
-                 it failed can happen twice{unless}"
-            ));
-        }
-        if run.is_compensated() {
-            durable.extend(self.split_durable(succeeded_children(id, run).collect()).await?.0);
-        }
-        warnings.extend(self.check_durable_children(durable).await?);
-        Ok(warnings)
+        let own = if run.is_compensated() { run.repeated_work(false) } else { Vec::new() };
+        let mut effects = Vec::from_iter(own.into_iter().filter_map(|work| match work {
+            // `JournalCopy::finish` refuses this, with the precise cause.
+            RepeatedWork::Harmful(_) => None,
+            RepeatedWork::Done(call) => Some(CopyError::WithoutUndo(call).to_string()),
+            RepeatedWork::KeyInDoubt(step) => Some(format!(
+                "`{step}` may have had its effect before it failed, and has no `undo` right before \
+                 it"
+            )),
+            RepeatedWork::InDoubt(call) => Some(format!(
+                "`{call}` may have had its effect before it failed, has no `undo` right before it, \
+                 and cannot keep its idempotency key"
+            )),
+        }));
+        effects.extend(self.effect_of_child(role::root_of(id), run).await?);
+        Ok(effects)
     }
 
-    /// A durable child starts again with an empty journal and new idempotency keys. Returns a
-    /// warning about the first one that repeats work.
-    async fn check_durable_children(
+    /// Describes the first child, at any depth, that may repeat an effect. A child starts again with
+    /// a new id, and a durable one with an empty journal and new idempotency keys.
+    async fn effect_of_child(
         &self,
-        mut unchecked: Vec<Child>,
+        root: &str,
+        run: &JournalCopy,
     ) -> Result<Option<String>, ApiError> {
-        let mut warning = None;
-        while let Some((id, is_covered)) = unchecked.pop() {
-            let unknown = || {
-                format!("the child {id} may repeat steps, but history no longer has its journal")
-            };
-            let Some(child) = optional(self.read_task(&id, false).await)? else {
-                warning.get_or_insert_with(unknown);
-                continue;
-            };
-            let (true, Some(run)) = (child.profile.conditions().needs.durable, &child.last_run)
-            else {
-                continue;
-            };
-            let journal = match self.read_journal(&child, run.run, JournalCopy::default()).await {
-                Ok(journal) if !self.may_have_expired(&child, run).await? => journal,
-                // History is down or behind, so a later try can check the child.
-                Err(error) if error.0.retry_after.is_some() => return Err(error),
-                Ok(_) | Err(_) => {
-                    warning.get_or_insert_with(unknown);
-                    continue;
-                }
-            };
-            match journal.repeated_work(is_covered).into_iter().next() {
-                Some(RepeatedWork::Harmful(call) | RepeatedWork::KeyInDoubt(call)) => {
-                    return Err(repeats_child(&id, &call));
-                }
-                Some(RepeatedWork::Done(call) | RepeatedWork::InDoubt(call)) => {
-                    warning.get_or_insert_with(|| {
-                        format!(
-                            "the child {id} starts again with new idempotency keys, and repeats \
-                             `{call}`, which may not have been undone"
-                        )
-                    });
-                }
-                None => {}
-            }
-            let children = journal.failed_children(true);
-            let children = children.map(|(id, has_undo)| (id.into(), has_undo || is_covered));
-            let succeeded = succeeded_children(&id, &journal).filter(|_| !is_covered);
-            unchecked.extend(self.split_durable(children.chain(succeeded).collect()).await?.0);
-        }
-        Ok(warning)
-    }
-
-    /// Divides children into those that may be durable, and those that a few queries show to be
-    /// plain tasks, as the children of a large map mostly are.
-    async fn split_durable(
-        &self,
-        children: Vec<Child>,
-    ) -> Result<(Vec<Child>, Vec<Child>), ApiError> {
-        let mut plain = BTreeSet::new();
-        for children in children.chunks(CHILDREN_PER_QUERY) {
-            let ids = children.iter().map(|(id, _)| id.clone()).collect();
+        let mut unchecked = Vec::from_iter(run.repeated_children(root, run.is_compensated()));
+        let mut done = 0;
+        while done < unchecked.len() {
+            let children =
+                Vec::from_iter(unchecked[done..].iter().take(CHILDREN_PER_QUERY).cloned());
+            done += children.len();
+            let ids = children.iter().map(|it| it.id.clone()).collect();
             let rows = self.current_history().await?.small_tasks(ids, 0).await;
             let rows = rows.map_err(|away| self.history_failed(&away))?.into_iter();
-            plain.extend(rows.filter(|it| !it.profile.conditions().needs.durable).map(|it| it.id));
+            let mut tasks = BTreeMap::from_iter(rows.map(|it| (it.id.clone(), it)));
+            for child in children {
+                let (name, id) = (&child.name, &child.id);
+                let describe = |what: &str| Ok(Some(format!("the child `{name}` ({id}) {what}")));
+                // That query leaves out tasks with a large payload.
+                let task = match tasks.remove(id) {
+                    None if !id.is_empty() => optional(self.read_task(id, false).await)?,
+                    found => found,
+                };
+                let Some(task) = task else {
+                    return describe("may have had an effect, and history no longer has it");
+                };
+                let attempts = task.last_run.as_ref().map_or(0, |run| run.attempts);
+                if attempts == 0 {
+                    continue;
+                } else if !task.profile.conditions().needs.durable {
+                    if child.is_covered
+                        || child.has_given_up(attempts, task.profile.retry.max_retries)
+                    {
+                        continue;
+                    }
+                    return describe(
+                        "may have had its effect, and would start again with a new id",
+                    );
+                }
+                let Some(journal) = self.journal_of_child(&task).await? else {
+                    return describe("may repeat steps, and history no longer has its journal");
+                };
+                if let Some(
+                    RepeatedWork::Harmful(call)
+                    | RepeatedWork::Done(call)
+                    | RepeatedWork::KeyInDoubt(call)
+                    | RepeatedWork::InDoubt(call),
+                ) = journal.repeated_work(child.is_covered).first()
+                {
+                    return describe(&format!(
+                        "would start again with new idempotency keys, and so repeat `{call}`, \
+                         which may not have been undone"
+                    ));
+                }
+                unchecked.extend(journal.repeated_children(root, true).map(|mut it| {
+                    it.is_covered |= child.is_covered;
+                    it
+                }));
+            }
         }
-        let (mut unknown, mut plain): (Vec<_>, Vec<_>) =
-            children.into_iter().partition(|(id, _)| !plain.contains(id));
-        // Those queries leave out tasks with a large payload.
-        let mut durable = Vec::new();
-        while let Some(child) = unknown.pop() {
-            let task = optional(self.read_task(&child.0, false).await)?;
-            let is_plain = task.is_some_and(|it| !it.profile.conditions().needs.durable);
-            if is_plain { &mut plain } else { &mut durable }.push(child);
-        }
-        Ok((durable, plain))
+        Ok(None)
     }
-}
 
-/// The children of a run of the task `id` that have succeeded, and that no compensation covers.
-fn succeeded_children(id: &str, run: &JournalCopy) -> impl Iterator<Item = Child> {
-    let root = role::root_of(id);
-    run.uncovered_successes().map(move |number| (format!("{root}~child.{number}").into(), false))
-}
-
-fn key_in_doubt(step: &str) -> ApiError {
-    let detail = format!(
-        "the run was compensated, and `{step}` may have had its effect before it failed, but has no \
-         `undo` right before it"
-    );
-    let hint = format!(
-        "if no compensation has undone that effect, pass `--from {FROM_FAILED}`, with which a last \
-         step outside a loop keeps its idempotency key for the same input; if one has, or there \
-         was no effect: {ALL_STEPS}"
-    );
-    ApiError::invalid("all_steps", detail, hint)
-}
-
-fn repeats_child(id: &str, call: &str) -> ApiError {
-    let detail = format!(
-        "the child {id} would start again with new idempotency keys, and so repeat `{call}`, which \
-         may not have been undone"
-    );
-    let hint = format!("if that is safe, pass `--from {FROM_FAILED}`, or {ALL_STEPS}");
-    ApiError::invalid("all_steps", detail, hint)
+    /// The journal of a durable child, unless history may lack a part of it.
+    async fn journal_of_child(&self, child: &TaskView) -> Result<Option<JournalCopy>, ApiError> {
+        let Some(run) = &child.last_run else { return Ok(None) };
+        match self.read_journal(child, run.run, JournalCopy::default()).await {
+            Ok(journal) if !self.may_have_expired(child, run).await? => Ok(Some(journal)),
+            // History is down or behind, so a later try can check the child.
+            Err(error) if error.0.retry_after.is_some() => Err(error),
+            Ok(_) | Err(_) => Ok(None),
+        }
+    }
 }

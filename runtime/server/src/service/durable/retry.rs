@@ -8,6 +8,7 @@ use dtask_core::spec::role::{self, Role};
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 use dtask_core::state::{
     CopyError, CopyTarget, JournalCopy, OwnPayload, Repeat, RunInput, copy_has_entries,
+    copy_keeps_keys,
 };
 use dtask_history::read::RunQuery;
 
@@ -16,15 +17,14 @@ use crate::service::reads::one::optional;
 use crate::service::{Api, NotServed};
 
 impl Api {
-    /// The inputs of a finished run, with the part of its journal that is not repeated, and the
-    /// retry's warnings.
+    /// The inputs of a finished run, with the part of its journal that is not repeated.
     pub(in crate::service) async fn run_with_journal(
         &self,
         task: &TaskView,
         run: RunNumber,
         asked: Repeat<'_>,
         has_new_payload: bool,
-    ) -> Result<(RunInput, Vec<String>), ApiError> {
+    ) -> Result<RunInput, ApiError> {
         let latest = task.last_run.as_ref().filter(|it| it.run == run);
         if latest.is_some_and(|it| !it.status.is_terminal()) {
             return Err(unfinished());
@@ -45,21 +45,20 @@ impl Api {
         if self.may_have_expired(task, view).await? {
             return Err(incomplete(run, "is older than its retention"));
         }
-        let mut warnings = match asked {
-            Repeat::Failed => self.check_repeated_work(&task.id, &copy).await?,
+        let mut effects = match asked {
+            Repeat::Failed => self.repeated_effects(&task.id, &copy).await?,
             Repeat::From(_) | Repeat::All => Vec::new(),
         };
         let is_latest = run.0 == task.runs_count;
         // An earlier retry may have used the keys, and then have been compensated.
         let keeps_keys = is_latest || !self.may_have_been_retried(task, view).await?;
-        if !keeps_keys && asked == Repeat::Failed && copy.has_open_key() {
-            warnings.push(format!(
-                "a later run already repeats run {run}, so the step that failed gets a new \
-                 idempotency key, and its effect may happen twice"
+        if !keeps_keys && asked == Repeat::Failed {
+            effects.push(format!(
+                "a later run already repeats run {run}, so its work would be done again with new \
+                 idempotency keys"
             ));
         }
-        // After a compensation, only the caller can know that an old key is still right.
-        let keeps_keys = keeps_keys && !(asked == Repeat::Failed && copy.is_compensated());
+        let is_compensated = copy.is_compensated();
         let has_own_payload = matches!(payload, OwnPayload::Given { .. });
         // With an old key, a receiver could skip the work for a new input.
         let is_edited =
@@ -67,54 +66,27 @@ impl Api {
         let may_have_changed = has_new_payload
             || asked == Repeat::Failed && is_edited && !has_own_payload && !copy.knows_payload();
         if may_have_changed && asked == Repeat::Failed && copy.has_open_key() {
-            return Err(other_payload(
-                "a step may have had its effect before the task was changed",
-            ));
+            effects.push("a step may have had its effect before the task was changed".into());
+            return Err(other_payload(effects.join("; ")));
         }
         let target = CopyTarget {
             is_latest,
             key_run: (keeps_keys && !may_have_changed).then_some(run),
             payload: (asked == Repeat::Failed && !has_own_payload).then_some(&task.payload),
         };
-        let journal = copy.finish(target).map_err(|error| match &error {
-            CopyError::OtherPayload => other_payload(error.to_string()),
-            CopyError::MaybeNotUndone { undo, .. } => {
-                let undo = dtask_core::spec::text::shell_operand(undo);
-                let hint = format!(
-                    "name the first call that was undone with `--from` or `from_step`, which is \
-                     `--from {undo}` if that `undo` comes before its step, or {ALL_STEPS}"
-                );
-                ApiError::invalid("all_steps", error.to_string(), hint)
-            }
-            CopyError::WithoutUndo(_) => {
-                let hint = format!("if that is safe, or once you have undone it: {ALL_STEPS}");
-                ApiError::invalid("all_steps", error.to_string(), hint)
-            }
-            CopyError::Invalid => incomplete(run, "is too large or damaged"),
-            CopyError::InheritedIteration => {
-                let hint = format!("name the outermost loop with `--from`, or {ALL_STEPS}");
-                ApiError::invalid("all_steps", error.to_string(), hint)
-            }
-            CopyError::Restored => incomplete(run, "has two versions, because of a restore"),
-            CopyError::NotUndone(_) | CopyError::Released(_) => {
-                ApiError::invalid("all_steps", error.to_string(), ALL_STEPS)
-            }
-            CopyError::UnknownCall(_)
-            | CopyError::MapItem(_)
-            | CopyError::Compensated(_)
-            | CopyError::Superseded(_) => {
-                ApiError::invalid("from_step", error.to_string(), ALL_STEPS)
-            }
-        })?;
+        let journal =
+            copy.finish(target).map_err(|error| refusal(&error, run, repeat, &effects))?;
         if view.status == TaskStatus::Succeeded
             && repeat == Repeat::Failed
             && copy_has_entries(&journal)
         {
             let detail = format!("run {run} has succeeded, so its retry would only replay results");
             return Err(needs_choice(detail));
+        } else if !effects.is_empty() {
+            return Err(may_repeat(&effects, is_compensated && copy_keeps_keys(&journal)));
         }
         let input = RunInput::of(task.serial, view, payload);
-        Ok((RunInput { journal: Some(journal), revision: Some(task.revision), ..input }, warnings))
+        Ok(RunInput { journal: Some(journal), revision: Some(task.revision), ..input })
     }
 
     /// Whether a later run repeats this one. It would have the same due time.
@@ -178,6 +150,55 @@ pub(in crate::service) fn unusable(task: &TaskView) -> RunInput {
         journal: Some(Bytes::new()),
         revision: None,
     }
+}
+
+/// The refusal of a retry whose journal cannot be reused. It also names the other `effects`, because
+/// its way out repeats them too.
+fn refusal(error: &CopyError, run: RunNumber, repeat: Repeat<'_>, effects: &[String]) -> ApiError {
+    let cause = error.to_string();
+    let others = effects.iter().filter(|it| **it != cause);
+    let detail = others.fold(cause.clone(), |all, it| format!("{all}; {it}"));
+    let hint = match error {
+        CopyError::OtherPayload => return other_payload(detail),
+        CopyError::Invalid => return incomplete(run, "is too large or damaged"),
+        CopyError::Restored => return incomplete(run, "has two versions, because of a restore"),
+        CopyError::MaybeNotUndone { undo, .. } => {
+            let undo = dtask_core::spec::text::shell_operand(undo);
+            format!(
+                "name the first call that was undone with `--from` or `from_step`, which is \
+                 `--from {undo}` if that `undo` comes before its step, or {ALL_STEPS}"
+            )
+        }
+        CopyError::WithoutUndo(_) => {
+            format!("if that is safe, or once you have undone it: {ALL_STEPS}")
+        }
+        CopyError::InheritedIteration => {
+            format!("name the outermost loop with `--from`, or {ALL_STEPS}")
+        }
+        CopyError::NotUndone(_) | CopyError::Released(_) => ALL_STEPS.into(),
+        CopyError::Superseded(_) if repeat == Repeat::Failed => ALL_STEPS.into(),
+        CopyError::UnknownCall(_)
+        | CopyError::MapItem(_)
+        | CopyError::Compensated(_)
+        | CopyError::Superseded(_) => return ApiError::invalid("from_step", detail, ALL_STEPS),
+    };
+    ApiError::invalid("all_steps", detail, hint)
+}
+
+/// The refusal of a plain retry that [`FROM_FAILED`] would accept. With `keeps_key`, that lets a step
+/// keep its idempotency key after a compensation.
+fn may_repeat(effects: &[String], keeps_key: bool) -> ApiError {
+    let mut hint = format!(
+        "if that is safe, pass `--from {FROM_FAILED}`, or `{FROM_FAILED}` as `from_step`, which \
+         repeats only the calls that this retry would"
+    );
+    if keeps_key {
+        hint += &format!(
+            ", and lets the step that failed last keep its idempotency key for the same input; if a \
+             compensation has undone that step: {ALL_STEPS}"
+        );
+    }
+    ApiError::invalid("from_step", effects.join("; "), hint)
 }
 
 /// The refusal of a retry that must say which steps run again.

@@ -118,7 +118,7 @@ impl Api {
         if let Some(task) = &task {
             Box::pin(self.check_compensation_is_current(task)).await?;
         }
-        let (mut stored_run, mut no_journal, mut retry_warnings) = (None, None, Vec::new());
+        let (mut stored_run, mut no_journal) = (None, None);
         if let Some(task) = &task
             && kind != RerunKind::Trigger
             && let Some(repeat) = own.repeated_calls(task)?
@@ -137,10 +137,6 @@ impl Api {
                 payload.is_some(),
             ))
             .await;
-            let input = input.map(|(input, warnings)| {
-                retry_warnings = warnings;
-                input
-            });
             no_journal = input.as_ref().err().cloned();
             stored_run = match repeat {
                 // This takes over only events, and is the way out if history lacks the journal.
@@ -172,7 +168,6 @@ impl Api {
                 (NotServed::Refused(it), Some(why)) if it.is(Reason::RunInputUnknown) => why.into(),
                 (no, _) => no,
             });
-            let done = done.map(|task| v1::Task { retry_warnings, ..task });
             return done.map_err(|no| no.with_remedy(Reason::Running, remedy));
         }
         // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.

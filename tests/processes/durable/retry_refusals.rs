@@ -1,0 +1,104 @@
+//! Tests that a plain retry is refused if it may repeat an effect, and that each way out works.
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::durable::script_cluster::Scripts;
+
+const FROM_FAILED: &str = "--from /failed";
+
+/// Checks that a plain retry is refused with each of `causes` and with `way_out`, and takes that.
+fn retry_after_refusal(scripts: &Scripts, id: &str, causes: &[&str], way_out: &str) -> Result<()> {
+    let line = ["task", "retry", id];
+    let (code, text) = dtask_tests::process::run_cli(&scripts.0.servers(), &line)?;
+    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    ensure!(code == 2 && causes.iter().all(|it| text.contains(it)), "{id}: {text}");
+    ensure!(text.contains(way_out), "{id}: {text}");
+    ensure!(text.contains(FROM_FAILED) == (way_out == FROM_FAILED), "{id}: {text}");
+    scripts.cli(&format!("task retry {id} {way_out}")).map(drop)
+}
+
+#[test]
+fn child_that_may_have_had_an_effect_starts_again_only_on_request() -> Result<()> {
+    let scripts = Scripts::start(2)?;
+    let is_second = r#"[ "$(wc -l < "$0")" = 3 ]"#;
+    let plain = format!(r#"--max-retries 0 -- sh -c 'echo paid >> $0; {is_second}' "$TRACE""#);
+    let durable = format!(
+        r#"--durable --max-retries 0 -- sh -c '
+            dtask flow step pay -- sh -c "echo paid >> $0"; {is_second}' "$TRACE""#
+    );
+    let nested = format!(r#"--durable -- dtask flow call inner {plain}"#);
+    let cases = [
+        ("plain", &plain, "start again with a new id"),
+        ("durable", &durable, "and so repeat `pay`"),
+        ("nested", &nested, "the child `inner`"),
+        ("orphan", &durable, "history no longer has it"),
+    ];
+    for (id, child, _) in cases {
+        scripts.submit(id, "--max-retries 0", &format!("step a; dtask flow call order {child}"))?;
+    }
+    cases.iter().try_for_each(|(id, ..)| scripts.until(id, "failed"))?;
+    let steps = scripts.cli("task steps orphan")?;
+    let child = steps.split_whitespace().find(|it| it.starts_with("orphan~child."));
+    let child = child.with_context(|| steps.clone())?.trim_end_matches([':', ',', ')']);
+    scripts.cli(&format!("task delete {child}"))?;
+
+    let bulk = format!("{:?}", scripts.cli("task retry plain durable"));
+    ensure!(bulk.starts_with("Err") && bulk.contains("the child `order` (plain~child."), "{bulk}");
+    for (id, _, cause) in cases {
+        retry_after_refusal(&scripts, id, &[cause], FROM_FAILED)?;
+    }
+    cases.iter().try_for_each(|(id, ..)| scripts.succeeds(id, &["a", "paid", "paid"]))
+}
+
+#[test]
+fn only_children_that_have_started_are_in_doubt_also_among_many() -> Result<()> {
+    let scripts = Scripts::start(2)?;
+    // No worker has the type `unserved`, so the cancel ends all children.
+    let wide = r#"set -e
+        dtask flow start z --durable -- sh -c '
+            dtask flow step pay -- sh -c "echo paid >> $0"
+            echo waiting >> "$0"; dtask flow event never' "$TRACE"
+        seq 1001 | dtask flow map b --type unserved"#;
+    scripts.submit("wide", "", wide)?;
+    scripts.submit("idle", "", "seq 3 | dtask flow map b --type unserved")?;
+    scripts.until_traced("wide", "waiting")?;
+    for id in ["wide", "idle"] {
+        scripts.until(id, "children")?;
+        scripts.cli(&format!("task cancel {id}"))?;
+        scripts.until(id, "cancelled")?;
+    }
+    let refusal = format!("{:?}", scripts.cli("task retry wide"));
+    ensure!(refusal.contains("and so repeat `pay`"), "{refusal}");
+    scripts.cli("task retry idle").map(drop)
+}
+
+#[test]
+fn work_that_no_compensation_covers_is_repeated_only_on_request() -> Result<()> {
+    let scripts = Scripts::start(3)?;
+    let (undo, end) = ("dtask flow undo unreserve -- true", r#"[ "$DTASK_TASK_RUN" = 2 ]"#);
+    let ship = format!("dtask flow step ship -- sh -c '{end}'");
+    let empty = "true | dtask flow map reserve -- true";
+    let pay = "dtask flow step pay -- true; false";
+    let child = format!("{end} || dtask flow call pay --durable --max-retries 0 -- sh -c '{pay}'");
+    let (done, doubt) = ("`mail` has no `undo`", "`ship` may have had its effect");
+    let cases = [
+        ("done", format!("{undo}; step reserve; step mail; {end}"), &[done][..], "--all-steps"),
+        ("empty", format!("{undo}; {empty}; step mail; {end}"), &[done], "--all-steps"),
+        ("both", format!("{undo}; step reserve; step mail; {ship}"), &[done, doubt], FROM_FAILED),
+        ("early", format!("step a; {undo}; step b; {ship}"), &["`a`", doubt], "--from unreserve"),
+        ("child", format!("{undo}; step reserve; {child}"), &["so repeat `pay`"], FROM_FAILED),
+        ("covered", format!("{undo}; {child}"), &[], ""),
+        ("undone", format!("{undo}; step reserve; dtask flow undo back -- true; {ship}"), &[], ""),
+    ];
+    for (id, script, ..) in &cases {
+        scripts.submit(id, "--max-retries 0", &format!("set -e; {script}"))?;
+    }
+    for (id, _, causes, way_out) in &cases {
+        scripts.until(id, "failed")?;
+        match causes {
+            [] => drop(scripts.cli(&format!("task retry {id}"))?),
+            _ => retry_after_refusal(&scripts, id, causes, way_out)?,
+        }
+    }
+    cases.iter().try_for_each(|(id, ..)| scripts.until(id, "succeeded"))
+}
