@@ -96,7 +96,9 @@ def _variables(holder: Any) -> Mapping[str, Any]:
         arguments = {str(place): it for place, it in enumerate(holder.args)}
         return {**_variables(holder.func), **arguments, **holder.keywords}
     try:
-        found = vars(holder) if issubclass(type(holder), type) else object.__getattribute__(holder, "__dict__")
+        attributes: Mapping[str, Any] = (
+            vars(holder) if issubclass(type(holder), type) else object.__getattribute__(holder, "__dict__")
+        )
     except Exception:
         return {}
-    return found
+    return attributes
