@@ -74,7 +74,7 @@ impl LedgerRecord {
                         || journal.started.as_ref().is_some_and(|it| it.value == name.as_bytes())
                 }
             };
-            hold!("S125", is_right, "a retry warns of {work:?} in {self:?}");
+            hold!("S125", is_right, "a retry is refused for {work:?} in {self:?}");
         }
         Ok(())
     }
@@ -226,8 +226,13 @@ impl Ledger {
         }
         let has_succeeded =
             |name: &str| old.recorded(name).is_some_and(|it| it.state == EntryState::Succeeded);
+        // Old code would ignore a guard that nothing follows (S136).
+        let order = &old.flow.journal.order;
+        let has_started = new.is_some_and(|new| new.flow.journal.started.is_some());
+        let is_call = |name: &str| !name.contains("#changed") && !name.ends_with("#key");
+        let last_call = order.iter().rposition(|name| is_call(name) && is_reused(name));
         let mut is_asked = false;
-        for name in &old.flow.journal.order {
+        for (position, name) in order.iter().enumerate() {
             let entry = &old.flow.journal.entries[name];
             let is_from = from.is_some_and(|from| **name == *from || is_inside(name, from));
             is_asked |= is_from;
@@ -249,6 +254,9 @@ impl Ledger {
             let delayed = name.rsplit_once("/retry-").map(|(step, _)| step);
             let is_right = match is_asked {
                 _ if delayed.is_some() => delayed.is_some_and(is_reused) == is_reused(name),
+                _ if name.contains("#changed") && !has_started && last_call < Some(position) => {
+                    !is_reused(name)
+                }
                 true => !is_reused(name) || from == Some(name) && entry.kind == EntryKind::Loop,
                 false => {
                     new.is_some_and(|new| new.recorded(name) == Some(entry))
