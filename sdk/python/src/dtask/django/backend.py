@@ -193,5 +193,6 @@ def _error_of(attempt: t.Execution) -> dict[str, str]:
 
 def _failure(text: str, error_class: str = "") -> dict[str, str]:
     """The fields of a TaskError for a failure outside the task's function, such as a timeout or a cancellation."""
-    path = error_class or "dtask.TaskFailed"
+    # Django imports the class, and that of a crash does not exist in Python.
+    path = "dtask.Fail" if error_class == "Error" else error_class or "dtask.TaskFailed"
     return {"exception_class_path": path if "." in path else f"builtins.{path}", "traceback": text}
