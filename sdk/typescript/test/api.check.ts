@@ -19,11 +19,14 @@ const INTENDED: IntendedBreak[] = [
   { change: /submitMany|submitBatch/, changelog: 'Catch `BatchRefused` and read its `outcomes`' },
   { change: /catchUnhandled/, changelog: 'Remove `catchUnhandled: true`' },
   {
-    change: /flow.*\.(step|loop)|DurableStepOptions/i,
+    change: /^Flow\.(step|loop)|DurableStepOptions\.input/,
     changelog: 'Declare the body with `step()` or `loop()`',
   },
-  { change: /warnings/, changelog: 'Read `problems` instead of `warnings`' },
+  { change: /\.warnings was removed/, changelog: 'Read `problems` instead of `warnings`' },
 ];
+
+/** The members with an intended break that most other types lead to. */
+const CENTRAL = ['Flow.step', 'Flow.loop'];
 
 /** The changes that are not intended, and the intended breaks that are stale or not in the changelog. */
 function problemsOf(changes: string[], intended: IntendedBreak[], changelog: string): string[] {
@@ -54,7 +57,7 @@ test('the public API of the previous release still works, except for the intende
     pairs.push({ name, before: typesOf(before), after: typesOf(after) });
   }
   const changelog = readFileSync(join(process.env['DTASK_PROTO']!, '../CHANGELOG.md'), 'utf8');
-  assert.deepEqual(problemsOf([...missing, ...breakingChanges(pairs)], INTENDED, changelog), []);
+  assert.deepEqual(problemsOf([...missing, ...breakingChanges(pairs, CENTRAL)], INTENDED, changelog), []);
 });
 
 test('an intended break must occur, and cite the changelog', () => {

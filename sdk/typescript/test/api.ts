@@ -8,23 +8,34 @@ type Use = 'in' | 'out' | 'named';
 const OPPOSITE = { in: 'out', out: 'in', named: 'named' } as const;
 const { TypeFlags, SymbolFlags, SignatureKind } = ts;
 
-/** Each pair holds the declaration files of one entry point. Returns one line for each breaking change. */
-export function breakingChanges(pairs: { name: string; before: string; after: string }[]): string[] {
+/**
+ * Each pair holds the declaration files of one entry point. Returns one line for each breaking change. A change of
+ * a member in `central`, such as `Flow.step`, is listed only under that name, because countless paths lead to it.
+ */
+export function breakingChanges(
+  pairs: { name: string; before: string; after: string }[],
+  central: string[] = [],
+): string[] {
   const program = ts.createProgram(
     pairs.flatMap(({ before, after }) => [before, after]),
     { strict: true, module: ts.ModuleKind.NodeNext, target: ts.ScriptTarget.ES2022, types: ['node'] },
   );
-  const comparison = new Comparison(program);
-  return pairs.flatMap(({ name, before, after }) => comparison.modules(before, after, name));
+  const comparison = new Comparison(program, central);
+  const changes = pairs.flatMap(({ name, before, after }) => comparison.modules(before, after, name));
+  return [...changes, ...comparison.centralChanges];
 }
 
 class Comparison {
+  readonly centralChanges = new Set<string>();
   readonly #program: ts.Program;
   readonly #checker: ts.TypeChecker;
   /** The results so far. A comparison that is in progress counts as compatible, which ends recursion. */
   readonly #known = new Map<ts.Type, Map<ts.Type, Partial<Record<Use, string[]>>>>();
 
-  constructor(program: ts.Program) {
+  constructor(
+    program: ts.Program,
+    readonly central: string[],
+  ) {
     this.#program = program;
     this.#checker = program.getTypeChecker();
   }
@@ -135,7 +146,11 @@ class Comparison {
     const changes = [...olds].flatMap(([name, from]) => {
       const to = nows.get(name);
       if (!to) return [`.${name} was removed`];
-      return this.#types(checker.getTypeOfSymbol(from), checker.getTypeOfSymbol(to), use, `.${name}`);
+      const found = this.#types(checker.getTypeOfSymbol(from), checker.getTypeOfSymbol(to), use, `.${name}`);
+      const owner = (from.declarations?.[0]?.parent as ts.NamedDeclaration | undefined)?.name?.getText();
+      if (!this.central.includes(`${owner}.${name}`)) return found;
+      for (const change of found) this.centralChanges.add(owner + change);
+      return [];
     });
     // A program gets class instances and contexts from the package, so those may gain members.
     if (use === 'in' && !(old.symbol?.flags & SymbolFlags.Class) && old.symbol?.name !== 'Context') {

@@ -1,6 +1,6 @@
 // Identifies the input of a call, so that a replay can tell two calls with one name apart. A fingerprint is a
 // hash of a task's type in 16 bits, followed by one of the input in 32. An unknown part is 0.
-import { createHash, type Hash } from 'node:crypto';
+import { createHash, hash, type Hash } from 'node:crypto';
 import { types } from 'node:util';
 
 const TYPE_UNIT = 2 ** 32;
@@ -23,7 +23,9 @@ export function ofTask(type: string, payload: () => Uint8Array | undefined): num
 
 /** For the text of the input of a step or a loop. The prefix keeps it apart from every hash of release 0.4.0. */
 export function ofBody(text: string): number {
-  return BODY_TYPE * TYPE_UNIT + leading(createHash('sha256').update(`=${text}`), 4);
+  // Every step pays for this hash. The faster function exists from Node.js 20.12.
+  const digest = hash?.('sha256', `=${text}`) ?? createHash('sha256').update(`=${text}`).digest('hex');
+  return BODY_TYPE * TYPE_UNIT + (parseInt(digest.slice(0, 8), 16) || 1);
 }
 
 /** The hash that release 0.4.0 recorded for a step with this value in its option `input`, or 0. */
@@ -71,10 +73,10 @@ export function matches(call: number, recorded = 0, earlier?: () => number): boo
   const [type, input] = [Math.floor(recorded / TYPE_UNIT), recorded % TYPE_UNIT];
   if (call === recorded || call % TYPE_UNIT === 0 || input === 0) return true;
   if (!earlier) return type === 0 && input === call % TYPE_UNIT;
-  const hash = earlier();
-  return hash === 0 ? type !== BODY_TYPE : hash === input;
+  const old = earlier();
+  return old === 0 ? type !== BODY_TYPE : old === input;
 }
 
-function leading(hash: Hash, bytes: number): number {
-  return hash.digest().readUIntBE(0, bytes) || 1;
+function leading(sum: Hash, bytes: number): number {
+  return sum.digest().readUIntBE(0, bytes) || 1;
 }

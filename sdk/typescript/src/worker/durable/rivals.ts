@@ -2,6 +2,8 @@
 // never win against it. They are seen even if a helper function lies between them and the wait.
 import type { Resource } from '../leftovers.js';
 
+const RESOLVED = Promise.resolve();
+
 export class Rivals {
   /** Whether the function has made a call, and has not awaited anything since. */
   #isBesideCall = false;
@@ -18,7 +20,7 @@ export class Rivals {
 
   /** Makes a call, and watches the code that follows it up to its next `await`. */
   watch<Call>(make: () => Call): Call {
-    void Promise.resolve().then(() => {
+    void RESOLVED.then(() => {
       if (this.#latest) this.#timers.push(...this.#latest);
       [this.#isBesideCall, this.#latest] = [false, undefined];
     });

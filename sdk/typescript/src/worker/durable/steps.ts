@@ -56,12 +56,14 @@ export async function step(engine: Engine, given: string, others: unknown[]): Pr
     let entry: Entry | undefined;
     if ('value' in ended) {
       const { value } = ended;
-      entry = { name, kind: 'step', state: 'succeeded', value: halts.orFail(() => encode(value, place)) };
+      const encoded = halts.orFail(() => encode(value, place));
+      entry = { name, kind: 'step', state: 'succeeded', value: encoded, fingerprint };
     } else {
       entry = await afterFailure(engine, name, ended.error, ++failures, options);
+      entry &&= { ...entry, fingerprint };
       halts.checkOpen();
     }
-    entry &&= await writer.write({ ...entry, fingerprint });
+    entry &&= await writer.write(entry);
     // The try is recorded, but the next call must wait. The worker reports the attempt once the body has ended.
     if (scope.isBusy) throw halts.interrupt(`the step \`${name}\` is still running`, { againAfter: 0 });
     if (entry) return read(entry);
