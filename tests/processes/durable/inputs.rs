@@ -24,6 +24,7 @@ fn list_that_shrinks_diverges_however_the_row_is_passed() -> Result<()> {
         ("position", "n=$((n + 1)); dtask flow step pay-$n -- $pay $row", other),
         ("named", "dtask flow step pay-$row -- $pay", "without reaching the recorded step `pay-a`"),
         ("variable", "ROW=$row dtask flow step pay -- $pay", "exported variables (ROW, TRACE)"),
+        ("key", "DTASK_IDEMPOTENCY_KEY=$row dtask flow step pay -- $pay", other),
         ("directory", "mkdir -p $row; (cd $row; dtask flow step pay -- $pay)", other),
         ("pipe", "echo $row | dtask flow step pay --stdin -- $pay", "is standard input, and"),
         ("long", "(seq 20000; echo $row) | dtask flow step pay --stdin -- $pay", other),

@@ -42,7 +42,7 @@ enum Stop {
 impl From<Failure> for Stop {
     fn from(failure: Failure) -> Self {
         // A divergence inside a step would repeat the step's effect every minute.
-        let is_wrong_call = failure.code == code::USAGE && !key::is_in_step();
+        let is_wrong_call = failure.code == code::USAGE && !step::is_in_step();
         if is_wrong_call { Self::Refuse(failure) } else { Self::Fail(failure) }
     }
 }

@@ -11,6 +11,7 @@ use clap::Args;
 use dtask_core::spec::durable::Fingerprint;
 use dtask_worker::flow_wire::{Compared, Input, SOCKET_VARIABLE, Stdin};
 
+use super::step::is_in_step;
 use super::{Stop, key};
 use crate::failure::{Failure, code};
 
@@ -39,7 +40,7 @@ impl InputArgs {
         stdin: Option<Vec<u8>>,
     ) -> Result<Input, Stop> {
         // A call inside a step fails as an overlap, whatever its input is.
-        if self.any_input || key::is_in_step() {
+        if self.any_input || is_in_step() {
             return Ok(Input::default());
         }
         let stdin = stdin.map_or_else(unread_stdin, Stdin::Read);

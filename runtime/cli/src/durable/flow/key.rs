@@ -7,11 +7,6 @@ use dtask_worker::flow_wire::{KEY_PLACEHOLDER, KEY_VARIABLE};
 
 use crate::failure::Failure;
 
-/// Whether this process descends from the command of a step.
-pub(super) fn is_in_step() -> bool {
-    env::var(KEY_VARIABLE).is_ok_and(|it| it != KEY_PLACEHOLDER)
-}
-
 /// Checks the arguments and the other variables of this process.
 pub(super) fn check_process() -> Result<(), Failure> {
     let values = env::vars_os().filter(|(name, _)| name != KEY_VARIABLE).map(|(_, value)| value);

@@ -16,6 +16,8 @@ use super::input::{self, InputArgs};
 use super::{Stop, optional_ms};
 use crate::failure::{Failure, code};
 
+/// Is set for the command of a step. A script can set the key itself, so that shows nothing.
+const STEP_VARIABLE: &str = "DTASK_TASK_FLOW_STEP";
 /// `EX_TEMPFAIL`, the exit code of a command that requests a later attempt.
 const EX_TEMPFAIL: i32 = 75;
 /// How much of the end of the attempt's report file is searched for a delay.
@@ -89,7 +91,7 @@ impl Step<'_> {
                 Failure::new(code::REFUSED, format!("cannot pass on standard input: {error}"))
             })?);
         }
-        body.env(KEY_VARIABLE, key).stderr(Stdio::piped());
+        body.env(KEY_VARIABLE, key).env(STEP_VARIABLE, "1").stderr(Stdio::piped());
         let (code, data) = run_body(&args.name, body, timeout_ms).await?;
         let Some(retries) = args.retries.filter(|_| code != 0) else {
             return Ok((Request::Exited { code, record_failure: args.record_failure }, data));
@@ -102,6 +104,11 @@ impl Step<'_> {
         let requested_ms = reported_ms(&lines, "retry_after");
         Ok((Request::TryFailed { code, retries, delay_ms, requested_ms }, data))
     }
+}
+
+/// Whether this process descends from the command of a step.
+pub(super) fn is_in_step() -> bool {
+    std::env::var_os(STEP_VARIABLE).is_some()
 }
 
 fn read_from(report: &OsStr, start: u64) -> io::Result<Vec<u8>> {

@@ -25,6 +25,8 @@ const OWN_DIRECTORY: &[u8] = b"\0PWD\0";
 /// The directory, the variables and the standard input with which an attempt has started.
 pub(super) struct Inputs {
     directory: OsString,
+    /// The task names the directory, so it is no choice of the worker.
+    has_cwd: bool,
     variables: BTreeMap<String, OsString>,
     /// The inode of the pipe that carries the payload.
     stdin: Option<u64>,
@@ -40,7 +42,7 @@ pub(super) struct CallInput {
 impl Inputs {
     pub(super) fn new(cwd: Option<&str>) -> Self {
         let directory = Path::new(cwd.unwrap_or(".")).canonicalize().unwrap_or_default().into();
-        Self { directory, variables: BTreeMap::new(), stdin: None }
+        Self { directory, has_cwd: cwd.is_some(), variables: BTreeMap::new(), stdin: None }
     }
 
     pub(super) fn started(&mut self, env: &BTreeMap<String, OsString>, stdin: Option<u64>) {
@@ -59,11 +61,19 @@ impl Inputs {
         };
         let stable = |data| self.without_worker(self.without_attempt(data, mask));
         let (mut hashed, mut parts) = match compared {
-            Compared::Given(value) => (vec![stable(value)], "the value of --input".to_owned()),
+            Compared::Given(value) => {
+                (vec![self.without_attempt(value, mask)], "the value of --input".to_owned())
+            }
             Compared::Implicit { command, state, mut variables, directory } => {
                 let is_first = directory == self.directory.as_bytes();
                 let directory = if is_first { OWN_DIRECTORY.into() } else { stable(directory) };
-                let mut hashed = vec![stable(command), stable(state), directory];
+                // A literal path must not depend on where the worker was started. The task's own
+                // directory only moves with a symbolic link, and a literal path then does too.
+                let words = |data| match self.has_cwd {
+                    true => stable(data),
+                    false => self.without_attempt(data, mask),
+                };
+                let mut hashed = vec![words(command), words(state), directory];
                 variables.retain(|(name, value)| self.is_exported(name, value));
                 variables.sort_unstable();
                 let parts = implicit_parts(&variables);
@@ -109,10 +119,10 @@ impl Inputs {
     /// Replaces the parts that come from the worker, as in `$PATH:$PWD/bin`. Its other variables
     /// are short, so they could be a part of any item.
     fn without_worker(&self, data: Vec<u8>) -> Vec<u8> {
-        let data = replaced(data, self.variable("PATH"), OWN_PATH);
+        let data = replaced_path(data, self.variable("PATH"), OWN_PATH);
         match self.directory.as_bytes() {
             b"/" => data,
-            directory => replaced(data, directory, OWN_DIRECTORY),
+            directory => replaced_path(data, directory, OWN_DIRECTORY),
         }
     }
 
@@ -133,15 +143,35 @@ fn implicit_parts(variables: &[(Vec<u8>, Vec<u8>)]) -> String {
 }
 
 fn replaced(data: Vec<u8>, part: &[u8], by: &[u8]) -> Vec<u8> {
+    replaced_if(data, part, by, |_, _| true)
+}
+
+/// Replaces `path` only where it is a whole path or its leading components.
+fn replaced_path(data: Vec<u8>, path: &[u8], by: &[u8]) -> Vec<u8> {
+    let is_in_name = |it: &u8| it.is_ascii_alphanumeric() || !it.is_ascii() || b"._-".contains(it);
+    replaced_if(data, path, by, |before, after| {
+        !before.is_some_and(|it| is_in_name(it) || *it == b'/') && !after.is_some_and(is_in_name)
+    })
+}
+
+/// `fits` gets the bytes before and after an occurrence.
+fn replaced_if(
+    data: Vec<u8>,
+    part: &[u8],
+    by: &[u8],
+    fits: impl Fn(Option<&u8>, Option<&u8>) -> bool,
+) -> Vec<u8> {
     if part.is_empty() {
         return data;
     }
-    let (mut result, mut rest) = (Vec::new(), &data[..]);
-    while let Some(at) = rest.windows(part.len()).position(|it| it == part) {
-        result.extend(rest[..at].iter().chain(by));
-        rest = &rest[at + part.len()..];
+    let (mut result, mut done) = (Vec::new(), 0);
+    for (at, window) in data.windows(part.len()).enumerate() {
+        if at >= done && window == part && fits(data[..at].last(), data.get(at + part.len())) {
+            result.extend(data[done..at].iter().chain(by));
+            done = at + part.len();
+        }
     }
-    result.extend(rest);
+    result.extend(&data[done..]);
     result
 }
 
@@ -163,7 +193,8 @@ mod tests {
             (SOCKET_VARIABLE, "/tmp/%/flow"),
         ];
         let variables = initial.map(|(name, it)| (name.to_owned(), text(it).into())).into();
-        let inputs = Inputs { directory: text("/srv/%").into(), variables, stdin: None };
+        let inputs =
+            Inputs { directory: text("/srv/%").into(), has_cwd: true, variables, stdin: None };
         let all = BTreeMap::from_iter(initial.iter().chain(exported).copied());
         let command = text(command).replace("SAVED", &text(initial[5].1)).into_bytes();
         let compared = Compared::Implicit {
@@ -190,6 +221,27 @@ mod tests {
         assert!(!matches("pay", "/data/%", &[]));
         assert!(!matches("pay", "/srv/%", &[("ROW", "%")]));
         assert!(!matches("pay", "/srv/%", &[("HOME", "/customers/%")]));
+    }
+
+    #[test]
+    fn literal_path_does_not_depend_on_the_first_directory() {
+        let is_stable = |has_cwd, compared: &dyn Fn(&str) -> Compared| {
+            let [first, second] = ["/app", "/srv"].map(|directory| {
+                let inputs = Inputs { directory: directory.into(), has_cwd, ..Inputs::new(None) };
+                let compared = Some((compared(directory), Stdin::Empty));
+                inputs.of_call(Input { earlier: None, compared }, &SecretMask::default()).input
+            });
+            first == second
+        };
+        let step = |command: &str, directory: &str| Compared::Implicit {
+            command: command.into(),
+            state: Vec::new(),
+            variables: Vec::new(),
+            directory: directory.into(),
+        };
+        assert!(is_stable(false, &|own| step("/app/pay.sh", own)));
+        assert!(is_stable(true, &|own| step("curl https://x/app/pay https://app /apple", own)));
+        assert!(is_stable(true, &|_| Compared::Given("/app/a".into())));
     }
 
     #[test]

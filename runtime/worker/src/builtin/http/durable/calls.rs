@@ -19,6 +19,9 @@ use crate::builtin::secrets::SecretMask;
 const KINDS: [&str; 10] =
     ["step", "sleep", "event", "call", "start", "join", "map", "first", "undo", "release"];
 
+/// A float holds every number with this many digits.
+const EXACT_DIGITS_MAX: usize = 15;
+
 pub(super) struct ListedCall {
     pub(super) name: Box<str>,
     pub(super) call: Call,
@@ -179,8 +182,14 @@ impl Fields<'_> {
         match self.unread.remove("input") {
             _ if any_input => Ok(StepInput::ANY),
             Some(input) => {
-                let input = canonical(&self.mask.unnoted(input.get().into()).into());
-                Ok(StepInput::new(Fingerprint::of_input(&input), Fingerprint::NONE))
+                let input = Bytes::from(self.mask.unnoted(input.get().into()));
+                // Sorting the keys rounds long numbers, so their digits are hashed as well.
+                let numbers = input.split(|byte| !byte.is_ascii_digit() && *byte != b'.');
+                let mut parts = Vec::from_iter(numbers.filter(|it| it.len() > EXACT_DIGITS_MAX));
+                parts.sort_unstable();
+                let sorted = canonical(&input);
+                parts.push(&sorted);
+                Ok(StepInput::new(Fingerprint::of_parts(parts), Fingerprint::NONE))
             }
             None => Err(format!(
                 r#".input: is required; list all data that the step uses, or null, as in {{"step":"{name:.100}","input":{{"id":7}},"value":…}}"#

@@ -41,6 +41,19 @@ fn any_difference_in_an_input_diverges_and_writes_nothing() {
 }
 
 #[test]
+fn long_numbers_in_an_input_are_not_rounded() {
+    let call = |number: String| {
+        let body = format!(r#"{{"calls":[{{"step":"pay","input":{number}}}]}}"#);
+        let parsed = calls::parse(body.as_bytes(), &SecretMask::default());
+        let Ok(mut response) = parsed else { panic!("{body} is invalid") };
+        response.calls.remove(0).call
+    };
+    for digits in ["10000000000000000000", "0.1000000000000000000"] {
+        assert_ne!(call(format!("{digits}1")), call(format!("{digits}2")));
+    }
+}
+
+#[test]
 fn step_of_release_0_4_matches_any_input() {
     let recorded = JournalEntry::new("pay", EntryKind::Step, EntryState::Succeeded, "1".into());
     assert!(finish(&mut vec![recorded], json!([{"step": "pay", "input": 7}]), "secret").succeeded);
