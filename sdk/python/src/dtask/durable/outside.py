@@ -35,15 +35,23 @@ class Outside:
                 return name
         return None
 
-    def name_of(self, value: object, caller: Mapping[str, Any], depth: int = _DEPTH_MAX) -> str | None:
-        """Like `variable_of`, but it also finds an attribute of those values. That is slow if there is none."""
+    def is_near(self, value: object, caller: Mapping[str, Any]) -> bool:
+        """Whether it is such a variable, or a direct attribute of an instance or a module in one."""
+        for variables in self._roots(value, caller):
+            for it in list(variables.values()):
+                if it is value or not (callable(it) or _is_leaf(it) or _name_in(_variables(it), value) is None):
+                    return True
+        return False
+
+    def name_of(self, value: object, caller: Mapping[str, Any]) -> str | None:
+        """Like `variable_of`, but it also searches their attributes in depth. That is slow if there is none."""
         if (name := self.variable_of(value, caller)) is not None:
             return name
         if (place := self._places.get(id(value))) and _variables(place[0]).get(place[1]) is value:
             return place[1]
         level = [self._function, *(it for root in self._roots(value, caller) for it in list(root.values()))]
         seen: dict[int, object] = {}
-        for left in range(depth, 0, -1):
+        for _ in range(_DEPTH_MAX):
             holders, level = level, []
             for holder in holders:
                 if id(holder) not in seen and len(seen) < _HOLDERS_MAX:
@@ -53,7 +61,7 @@ class Outside:
                             self._places.clear()
                         self._places[id(value)] = holder, name
                         return name
-                    level += [it for it in list(variables.values()) if not _is_leaf(it)] if left > 1 else ()
+                    level += [it for it in list(variables.values()) if not _is_leaf(it)]
         return None
 
     def _roots(self, value: object, caller: Mapping[str, Any]) -> Iterable[Mapping[str, Any]]:
@@ -63,8 +71,9 @@ class Outside:
             yield caller
         yield _variables(self._unwrapped)
         # A decorator gives its wrapper the module of the wrapped function.
-        module = _variables(value).get("__module__") or type(value).__module__
-        yield _variables(sys.modules.get(value.__module__ if type(value) is FunctionType else module))
+        name = value.__module__ if type(value) is FunctionType else _variables(value).get("__module__")
+        if (module := _variables(sys.modules.get(name or type(value).__module__))) is not own:
+            yield module
 
 
 def _name_in(variables: Mapping[str, Any], value: object) -> str | None:
