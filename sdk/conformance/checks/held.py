@@ -81,13 +81,14 @@ GUARDS = [
         returns(None, 1),
         writes=[[Entry("change", "l/1/v2#changed"), finished("l#2", 1)]],
     ),
-    Replay(
-        "the 100th guard is written at once",
-        [{"changed": f"v{number}"} for number in range(GUARDS_MAX + 1)],
-        returns(*[True] * (GUARDS_MAX + 1)),
-        writes=[[Entry("change", f"v{number}#changed") for number in range(GUARDS_MAX)]],
-    ),
 ]
+
+MANY_GUARDS = Replay(
+    "the 100th guard is written at once",
+    [{"changed": f"v{number}"} for number in range(GUARDS_MAX + 1)],
+    returns(*[True] * (GUARDS_MAX + 1)),
+    writes=[[Entry("change", f"v{number}#changed") for number in range(GUARDS_MAX)]],
+)
 
 RESULTS = [
     *[
@@ -162,4 +163,6 @@ async def durable_held_entries_join_the_next_write(it: Case) -> None:
     """A guard is written only with the next entry, and no result is lost. Below feature level 5, nothing is held."""
     _, session = await it.begin("flow")
     unheld = [replace(case, accepts_held_entries=False) for case in BELOW_LEVEL_5]
-    await replay_all(it, session, GUARDS + RESULTS + unheld)
+    # A worker without fail_for_good starts a process for each call, so 100 guards would take it too long.
+    many = [MANY_GUARDS] if "fail_for_good" in session.hello.kinds else []
+    await replay_all(it, session, GUARDS + many + RESULTS + unheld)
