@@ -268,7 +268,8 @@ impl Failure {
     }
 
     /// If a step or child of a [`Flow`](crate::Flow) has failed, returns the
-    /// [class](Error::error_class) of its error, if that was stored.
+    /// [class](Error::error_class) of its error, if that was stored. It is `Fail` for a step
+    /// that has passed a plain message to [`Failure::for_good`].
     pub fn cause_class(&self) -> Option<&str> {
         Some(&*self.cause_class).filter(|class| !class.is_empty())
     }
@@ -309,7 +310,7 @@ impl<E: Into<Box<dyn std::error::Error>>> From<E> for Failure {
 }
 
 /// The error type of a failure that was made from a string.
-const PLAIN: &str = "dtask::Failure";
+pub(crate) const PLAIN: &str = "dtask::Failure";
 pub(crate) const TIMED_OUT: &str = "dtask::TimedOut";
 
 fn error_type_of<E>(_: &E) -> &'static str {

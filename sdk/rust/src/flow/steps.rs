@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::{Flow, Input, entry_of, millis};
-use crate::error::TIMED_OUT;
+use crate::error::{PLAIN, TIMED_OUT};
 use crate::middleware::attempt::panicked;
 use crate::{Context, Failure, json, time};
 
@@ -209,8 +209,10 @@ impl Flow {
                 return self.ask(name, retry).await;
             }
         }
+        // By this class, a retry of the run sees that the step has given up and knows its outcome.
+        let has_given_up = !failure.is_retryable() && failure.error_type() == PLAIN;
         // The function must see the class that a replay will read.
-        let class = error_class::bounded(failure.error.class);
+        let class = if has_given_up { "Fail" } else { error_class::bounded(failure.error_type()) };
         let end = Call::EndStep { failed: true, value: failure.error.message.into() };
         let answer = self.attempt.ask(name, end, class, self.context.cancellation()).await;
         Answer::Return(entry_of(answer).with_error_class(class))

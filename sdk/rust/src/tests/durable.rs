@@ -151,6 +151,7 @@ async fn recorded_error_that_is_passed_on_fails_the_run_and_compensates() -> Res
         };
         let failure = failed.expect_err("each case fails");
         assert_eq!(failure.is_timeout(), case == 1);
+        assert_eq!(failure.cause_class() == Some("Fail"), case == 0);
         effects.add(failure.error_type());
         Err(failure)
     });

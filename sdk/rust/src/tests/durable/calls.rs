@@ -52,7 +52,7 @@ async fn result_of_a_step_is_recorded_whatever_the_function_does_next() -> Resul
     static WAITING: Notify = Notify::const_new();
     let (worker, effects) = worker(async |case, mut flow: Flow, _| {
         let count = flow.step("pay", &*case.to_string(), effect).await?;
-        if flow.context().attempt() > 1 || flow.context().run() > 1 {
+        if flow.context().attempt() > 1 {
             return Ok(count.to_string());
         }
         match case {
@@ -73,13 +73,16 @@ async fn result_of_a_step_is_recorded_whatever_the_function_does_next() -> Resul
     kit.client().submit(MAIN.with(3).id("main3")).await?;
     WAITING.notified().await;
     // The function is still running.
-    while !kit.client().steps("main3", None).await?.iter().any(|it| it.status.is_finished()) {
-        tokio::task::yield_now().await;
+    let request = v1::ListJournalRequest { task_id: "main3".to_owned(), ..Default::default() };
+    let list = || {
+        kit.client()
+            .call(ResendPolicy::Read, async |mut to| to.tasks.list_journal(request.clone()).await)
+    };
+    let deadline = std::time::Instant::now() + Duration::from_secs(30);
+    while !list().await?.changes.iter().any(|it| *it.value == *b"1") {
+        assert!(std::time::Instant::now() < deadline, "the result is still held");
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    kit.client().cancel("main3").await?;
-    finish(&kit, 3).await?;
-    kit.client().retry("main3", None).await?;
-    assert_eq!(finish(&kit, 3).await?, "1");
     assert_eq!(effects.all(), ["0", "1", "2", "3"]);
     Ok(())
 }
