@@ -42,7 +42,7 @@ async def in_timeout(call: Awaitable[Any]) -> None:
 
 
 async def in_race(call: Awaitable[Any]) -> None:
-    await asyncio.wait(map(asyncio.ensure_future, [call, asyncio.sleep(60)]), return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait([asyncio.ensure_future(call), asyncio.Future()], return_when=asyncio.FIRST_COMPLETED)
 
 
 TIMERS = [
