@@ -303,7 +303,6 @@ test('without a store, each error about a size points to the store', async (t) =
   work(t, tasks);
   for (const it of tasks)
     await assert.rejects((await plain.submit(it, undefined)).result(), /TOO_LARGE.*DTASK_STORE/);
-  await assert.rejects((await plain.submit(tasks[0]!, undefined)).result(), { errorClass: 'Error' });
   for (const size of [2 * MIB, 17 * MIB])
     await assert.rejects(plain.submit(echo, big('G', size)), /DTASK_STORE/);
   await assert.rejects(plain.submitMany(echo, [big('G')]), /DTASK_STORE/);

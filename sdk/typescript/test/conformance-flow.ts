@@ -68,7 +68,7 @@ const optionsOf = ({ queue }: Child) => (queue === undefined ? {} : { queue });
 /** The suite varies everything but a call's input, so a body gets its work in a way that no replay compares. */
 const current = new AsyncLocalStorage<(argument?: any) => Promise<any>>();
 const withContext = step((_: unknown, context) => current.getStore()!(context));
-const withoutContext = step((_: unknown) => current.getStore()!());
+const withoutContext = step((_input: unknown) => current.getStore()!());
 const iteration = loop<number, number>((state) => current.getStore()!(state));
 
 class Interpreter {

@@ -3,8 +3,6 @@ import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { Client, durable, step, steps, task, type Outcome, type Policies } from 'dtask';
 import { capture, startScheduler } from 'dtask/testing';
-import { z } from 'zod';
-import { freeAddress } from './kit.js';
 
 const DECLARED = {
   queue: 'bank',

@@ -70,7 +70,7 @@ const IGNORED: Record<string, () => unknown> = {
     ),
   'an unread response': () => Promise.all([fetch(urlOf(0)), once(get(urlOf(0)), 'response')]),
   'a failed request': () => fetch(urlOf(SLOW), { signal: AbortSignal.timeout(200) }).catch(() => {}),
-  'a Promise.all that is not rejected': () => void Promise.all([once(signal, 'abort')]),
+  'a Promise.all that is not rejected': () => void Promise.all([once(signal, 'abort'), 1]),
   'a branch that cannot settle': () => Promise.all([new Promise(() => {}), fail()]),
 };
 
@@ -130,6 +130,7 @@ describe('leftovers', { concurrency: true }, () => {
 
   test('Promise.all keeps its behavior in a handler', async () => {
     let calls = 0;
+    // oxlint-disable-next-line unicorn/no-thenable -- It stands for a query builder.
     const lazy = { then: (resolve: (value: number) => void) => resolve(++calls) };
     const second = async () => [
       await Promise.all(new Set<unknown>([lazy, 'plain'])),

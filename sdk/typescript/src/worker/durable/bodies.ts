@@ -53,9 +53,9 @@ export function accept(engine: Engine, { kind, name, given, initial }: Request):
       `the body of ${call} was not declared with ${kind}() outside the durable function, so a replay cannot ` +
         `compare the values that it captures; declare ${FORMS[kind]}, or set the option { anyInput: true }`,
     );
-  } else if (extra === undefined && looksLikeOptions(kind, input)) {
+  } else if (extra === undefined && looksLikeOptions(kind, input, body)) {
     halts.refuse(
-      `${call} has options in the position of its input; pass undefined before them, ` +
+      `${call} seems to have options in the position of its input; pass undefined before them, ` +
         'or {} after them if they are the input',
     );
   } else {

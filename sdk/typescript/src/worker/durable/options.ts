@@ -41,9 +41,13 @@ export function optionsOf(halts: Halts, kind: keyof typeof KNOWN, name: string, 
   return halts.orRefuse(parse) ?? {};
 }
 
-/** Whether an input has only the keys of options. A step's old option `input` counts beside another one. */
-export function looksLikeOptions(kind: keyof typeof KNOWN, input: unknown): boolean {
+/**
+ * Whether an input is an object that the body has no parameter for, or has only the keys of options. A step's old
+ * option `input` counts beside another one.
+ */
+export function looksLikeOptions(kind: keyof typeof KNOWN, input: unknown, body: Function): boolean {
   if (typeof input !== 'object' || input === null || Symbol.iterator in input) return false;
+  if (body.length < (kind === 'step' ? 1 : 3)) return true;
   const keys = Object.keys(input).filter((key) => key !== 'input');
   return keys.length > 0 && keys.every((key) => Object.hasOwn(KNOWN[kind], key));
 }

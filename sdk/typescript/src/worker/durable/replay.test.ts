@@ -63,7 +63,7 @@ let paid: unknown[] = [];
 beforeEach(() => void (paid = []));
 const pay = step((row: unknown) => void paid.push(row));
 const lose = () => Promise.reject(new Error('the reply was lost'));
-const unanswered = step((_: unknown, _context) => lose());
+const unanswered = step((_input: unknown, _context) => lose());
 const nap = (flow: DurableFlow) => flow.sleep('nap', '1s');
 
 type Spelling = (flow: DurableFlow, rows: string[]) => unknown;
@@ -110,7 +110,9 @@ test('a list that is read outside a step and shrinks diverges in every spelling'
 });
 
 test('a loop compares its input also after its first iteration', async () => {
-  const body = loop((at: number, flow, _: string[]) => (at === 0 ? 1 : nap(flow).then(() => flow.done())));
+  const body = loop((at: number, flow, _rows: string[]) =>
+    at === 0 ? 1 : nap(flow).then(() => flow.done()),
+  );
   const run = new Run();
   await run.attempt((flow) => flow.loop('rows', 0, body, ['ada', 'bob']));
   assert.match(
@@ -124,17 +126,17 @@ test('a loop compares its input also after its first iteration', async () => {
 test('a body that can capture a variable is refused before it runs, and does not compile', async () => {
   let total = 0;
   const spellings = [
-    // @ts-expect-error
+    // @ts-expect-error: A closure.
     each((flow, row) => flow.step('pay', () => paid.push(row))),
-    // @ts-expect-error
+    // @ts-expect-error: The old option.
     each((flow, _, at, rows) => flow.step('pay', () => paid.push(rows[at]), { input: at })),
-    // @ts-expect-error
-    each((flow, row) => flow.step('pay', (_: string) => (total += 1), row)),
-    // @ts-expect-error
+    // @ts-expect-error: A closure with an input.
+    each((flow, row) => flow.step('pay', (_row: string) => (total += 1), row)),
+    // @ts-expect-error: Not a function.
     each((flow, row) => flow.step('pay', Promise.resolve(row), ANY)),
-    // @ts-expect-error
+    // @ts-expect-error: A closure as a loop.
     each((flow, row) => flow.loop('pay', 0, () => flow.done(paid.push(row)))),
-    // @ts-expect-error
+    // @ts-expect-error: A step as a loop.
     each((flow) => flow.loop('pay', 0, pay)),
   ];
   for (const spelling of spellings) {
@@ -305,6 +307,7 @@ test('an entry of 0.4.0 is compared with the hash of the option input, and a new
 
 test('an option that would have no effect is refused, also if its call is recorded', async () => {
   const once = loop((_: number, flow) => flow.done());
+  const nothing = step(() => {});
   const calls: [(flow: any, options?: unknown) => unknown, unknown, RegExp][] = [
     [(flow, it) => flow.step('a', pay, 1, it), { retires: 1 }, /unknown option retires/],
     [(flow, it) => flow.step('a', pay, 1, it), { input: 1 }, /flow\.step\(name, body, input, options\)/],
@@ -313,7 +316,9 @@ test('an option that would have no effect is refused, also if its call is record
     [(flow, it) => flow.step('a', pay, 1, it), { retryDelay: '1s' }, /comes with retries/],
     [(flow, it) => flow.step('a', pay, 1, it), 250, /options must be an object/],
     [(flow, it) => flow.step('a', pay, it), { retries: 1 }, /options in the position of its input/],
-    [(flow, it) => flow.loop('a', 0, once, it), ANY, /options in the position of its input/],
+    [(flow, it) => flow.step('a', nothing, it), { retires: 1 }, /options in the position of its input/],
+    [(flow, it) => flow.step('a', nothing, it), { retries: 1, timeot: 1 }, /options in the position/],
+    [(flow, it) => flow.loop('a', 0, once, it), { anyInptu: true }, /options in the position of its input/],
     [(flow, it) => flow.loop('a', 0, once, 1, it), { retries: 1 }, /unknown option retries/],
     [(flow, it) => flow.event('a', it), { timout: '1s' }, /unknown option timout/],
     [(flow, it) => flow.event('a', it), '3d', /options must be an object/],
@@ -373,7 +378,7 @@ test('a timer or a race that is not around the wait is accepted', async (t) => {
   const done = new AbortController();
   t.after(() => done.abort());
   const timer = () => sleep(5_000, 'late', done).catch(() => {});
-  const racing = step(() => void Promise.race([timer()]));
+  const racing = step(() => void Promise.race([timer(), timer()]));
   const code: Code = async (flow) => {
     await flow.step('inside', racing);
     await Promise.race([flow.step('won', pay), timer()]);
@@ -381,7 +386,9 @@ test('a timer or a race that is not around the wait is accepted', async (t) => {
     await nap(flow);
   };
   const middleware: Middleware = { execute: (_, next) => Promise.race([next(), timer()]) };
-  for (const it of [code, nap]) assert.equal(await new Run().attempt(it, [middleware]), 'waiting');
+  const log = async () => void (await Promise.resolve(), timer());
+  const logging: Code = async (flow) => (void log(), nap(flow));
+  for (const it of [code, nap, logging]) assert.equal(await new Run().attempt(it, [middleware]), 'waiting');
 });
 
 test('no body reads its key before its start is committed', async () => {

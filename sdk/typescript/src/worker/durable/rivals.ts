@@ -1,5 +1,6 @@
 // The races and timers that a durable function has put around its calls. A wait ends the attempt, so they could
 // never win against it. They are seen even if a helper function lies between them and the wait.
+import { executionAsyncId } from 'node:async_hooks';
 import type { Resource } from '../leftovers.js';
 
 const RESOLVED = Promise.resolve();
@@ -7,6 +8,8 @@ const RESOLVED = Promise.resolve();
 export class Rivals {
   /** Whether the function has made a call, and has not awaited anything since. */
   #isBesideCall = false;
+  /** Identifies the code that has made the latest call, because other callbacks may run before its watch ends. */
+  #caller = 0;
   /** The number of unsettled races. */
   #races = 0;
   #timers: WeakRef<Resource>[] = [];
@@ -26,12 +29,13 @@ export class Rivals {
     });
     const call = make();
     [this.#isBesideCall, this.#latest] = [true, []];
+    this.#caller = executionAsyncId();
     return call;
   }
 
   /** A timer that starts at any other time may belong to a library, such as a logger. */
   addTimer(timer: Resource): void {
-    this.#latest?.push(new WeakRef(timer));
+    if (executionAsyncId() === this.#caller) this.#latest?.push(new WeakRef(timer));
   }
 
   /** Takes the promise of a `Promise.race` or a `Promise.any`, and returns one that settles like it. */
