@@ -13,8 +13,8 @@ import os
 import random
 import time
 import uuid
-from collections import OrderedDict
-from collections.abc import Callable
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -61,7 +61,11 @@ class Refund:
     name: str
 
 
-class Model(pydantic.BaseModel):
+class Base(pydantic.BaseModel):
+    pass
+
+
+class Model(Base):
     name: str
     tags: set[str] = set()
 
@@ -76,6 +80,52 @@ class Row:
         pay(self.name)
 
     __call__ = pay
+
+
+class Signed(Invoice):
+    def __init__(self, name: str) -> None:
+        super().__init__("")
+        self._signer = name
+
+    @functools.cached_property
+    def total(self) -> int:
+        return 1
+
+
+class Slotted(Invoice):
+    __slots__ = ("signer",)
+
+    def __init__(self, name: str) -> None:
+        self.name, self.signer = "", name
+
+
+class Labelled(dict[str, int]):
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+
+class Order(pydantic.BaseModel):
+    base: Base | None = None
+    items: Iterable[str] | None = None
+    _name: str = ""
+
+    def named(self, name: str) -> Order:
+        self._name = name
+        return self
+
+
+class Plan:
+    @classmethod
+    def pay(cls) -> None:
+        pay()
+
+
+class Premium(Plan):
+    pass
+
+
+eu, us = SimpleNamespace(account=Row("a")), SimpleNamespace(account=Row("b"))
+FIRST, SECOND, ADA, BOB = Row("a"), Row("b"), Invoice("a"), Invoice("b")
 
 
 class Stage(str, Enum):
@@ -133,6 +183,19 @@ SPELLINGS = [
     lambda flow, name, _: flow.step("pay", pay, partial(pay, name)),
     lambda flow, name, _: flow.step("pay", pay, dtask.call("pay", name=name)),
     lambda flow, name, _: flow.step("pay", Invoice(name).pay),
+    lambda flow, name, _: flow.step("pay", pay, Order(base=Model(name=name))),
+    lambda flow, name, _: flow.step("pay", pay, Order().named(name)),
+    lambda flow, name, _: flow.step("pay", lambda it: it.total, Signed(name)),
+    lambda flow, name, _: flow.step("pay", pay, Slotted(name)),
+    lambda flow, name, _: flow.step("pay", pay, Labelled(name)),
+    lambda flow, name, _: flow.step("pay", pay, ADA if name == "a" else BOB),
+    lambda flow, name, _: flow.step("pay", (ADA if name == "a" else BOB).pay),
+    lambda flow, name, _: flow.step("pay", (FIRST if name == "a" else SECOND).pay),
+    lambda flow, name, _: flow.step("pay", FIRST if name == "a" else SECOND),
+    lambda flow, name, _: flow.step("pay", (eu if name == "a" else us).account.pay),
+    lambda flow, name, _: flow.step("pay", pay, (eu if name == "a" else us).account),
+    lambda flow, name, _: flow.step("pay", (Plan if name == "a" else Premium).pay),
+    lambda flow, name, _: globals().update(latest=Invoice(name)) or flow.step("pay", pay, globals()["latest"]),
     lambda flow, name, _: flow.step("pay", name.upper),
     lambda flow, name, _: flow.step("pay", [name].copy),
     lambda flow, name, _: flow.step("pay", lambda it: pay(it), name),
@@ -211,7 +274,9 @@ async def old_body(state: int) -> dtask.Done[None]:
         (lambda flow, name, _: flow.step("pay", pay, Row(name)), "(Row is not JSON serializable); pass the id"),
         (lambda flow, name, _: flow.step("pay", pay, [Invoice(Row(name))]), "pass the id"),
         (lambda flow, name, _: flow.step("pay", Row(name).pay), "pass the id"),
-        (lambda flow, name, _: flow.step("pay", Row(name)), "pass the id"),
+        (lambda flow, name, _: flow.step("pay", Row(name)), "use it inside a module-level function"),
+        (lambda flow, name, _: flow.step("pay", pay, Order(items=iter(name))), "pass the id"),
+        (lambda flow, *_: flow.step("pay", pay, defaultdict(list)), "pass dict() of it"),
         (lambda flow, name, _: flow.step("pay", pay, iter(name)), "pass the id"),
         (lambda flow, *_: flow.step("pay", pay, (it := []).append(it) or it), "it contains itself"),
         (lambda flow, *_: flow.step("pay", Invoice("a").pay, retries=3), "flow.options(retries=3).step("),
@@ -265,7 +330,7 @@ class Bank:
 
 
 bank, connection = Bank(), Row("connection")
-services = SimpleNamespace(bank=Bank(), payments=SimpleNamespace(client=Row("client")))
+services = SimpleNamespace(bank=Bank(), payments=SimpleNamespace(client=Row("client"), bank=Bank()))
 logged_pay = logged(pay)
 
 
@@ -280,7 +345,7 @@ def cached(name: str) -> None: ...
     "call",
     [
         lambda flow, name, _: flow.step("pay", bank.charge, name),
-        lambda flow, name, _: flow.step("pay", Bank.charge, bank, name),
+        lambda flow, name, _: flow.step("pay", services.payments.bank.charge, name),
         lambda flow, name, _: flow.step("pay", services.bank.charge, name),
         lambda flow, name, _: flow.step("pay", services.bank.charges.append, name),
         lambda flow, name, _: flow.step("pay", paid.append, name),
@@ -325,13 +390,14 @@ def test_app_factory_shares_its_functions_cells_and_objects() -> None:
     assert (seen, count, len(paid)) == (["a!", "b!", "deep"], 2, 2)
 
 
-ADA, BOB = Invoice("a"), Invoice("b")
+def test_record_that_a_step_keeps_in_a_global_still_counts_by_value() -> None:
+    async def function(flow: Flow) -> None:
+        await flow.step("keep", lambda it: globals().update(kept=it), invoice := Invoice("a"))
+        await flow.step("pay", pay, invoice)
+        await flow.sleep("pause", 1)
 
-
-def test_global_objects_as_arguments_differ_by_their_names() -> None:
-    (run := Run(in_for(lambda flow, name, _: flow.step("pay", pay, ADA if name == "a" else BOB)))).attempt()
-    del unpaid[0]
-    assert "another input" in run.divergence()
+    Run(function).result()
+    assert paid == [(Invoice("a"),)]
 
 
 def rename(invoice: Invoice, error: Exception | None = None) -> None:
@@ -381,7 +447,7 @@ def annotated(row: Decimal, unused: int = 0) -> None:
     pay(row, "EUR")
 
 
-@pytest.mark.parametrize("edited", [lambda it: pay(str(it)), annotated, logged_pay, paid.append])
+@pytest.mark.parametrize("edited", [lambda it: pay(str(it)), annotated, logged_pay, functools.cache(pay)])
 def test_edit_inside_the_function_never_diverges(edited: Callable[..., Any]) -> None:
     (run := Run(in_for(lambda flow, *_: flow.step("pay", lambda it: pay(it), Decimal(1))), exact=False)).attempt()
     run._exact = True

@@ -25,43 +25,44 @@ class Outside:
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function, self._unwrapped = function, inspect.unwrap(function)
-        self._places: dict[int, tuple[object, str]] = {}
-        """The holder and the attribute at which a search has found an object, by its id."""
+        self._places: dict[int, tuple[object, str, str]] = {}
+        """For each object that a search has found, by its id: its holder, the attribute, and the whole path."""
 
     def variable_of(self, value: object, caller: Mapping[str, Any]) -> str | None:
         """The name of a global that has this value, or of a variable that the durable function captures."""
         for variables in self._roots(value, caller):
-            if (name := _name_in(variables, value)) is not None:
-                return name
+            # Another thread may add a variable.
+            for name, it in list(variables.items()):
+                if it is value:
+                    return name
         return None
 
-    def is_near(self, value: object, caller: Mapping[str, Any]) -> bool:
-        """Whether it is such a variable, or a direct attribute of an instance or a module in one."""
-        for variables in self._roots(value, caller):
-            for it in list(variables.values()):
-                if it is value or not (callable(it) or _is_leaf(it) or _name_in(_variables(it), value) is None):
-                    return True
-        return False
+    def path_of(self, value: object, caller: Mapping[str, Any], *, is_quick: bool = False) -> str | None:
+        """Like `variable_of`, but it also finds an attribute, such as `services.bank`. That is slow if there is none.
 
-    def name_of(self, value: object, caller: Mapping[str, Any]) -> str | None:
-        """Like `variable_of`, but it also searches their attributes in depth. That is slow if there is none."""
+        With `is_quick`, it searches only instances and the modules that a variable names.
+        """
         if (name := self.variable_of(value, caller)) is not None:
             return name
         if (place := self._places.get(id(value))) and _variables(place[0]).get(place[1]) is value:
-            return place[1]
-        level = [self._function, *(it for root in self._roots(value, caller) for it in list(root.values()))]
+            return place[2]
+        level = [("", self._function), *(it for root in self._roots(value, caller) for it in list(root.items()))]
         seen: dict[int, object] = {}
-        for _ in range(_DEPTH_MAX):
+        for depth in range(_DEPTH_MAX):
             holders, level = level, []
-            for holder in holders:
+            for path, holder in holders:
+                if is_quick and (callable(holder) or _is_leaf(holder) or (depth and type(holder) is ModuleType)):
+                    continue
                 if id(holder) not in seen and len(seen) < _HOLDERS_MAX:
                     seen[id(holder)] = holder
-                    if (name := _name_in(variables := _variables(holder), value)) is not None:
-                        if len(self._places) >= _PLACES_MAX:
-                            self._places.clear()
-                        self._places[id(value)] = holder, name
-                        return name
-                    level += [it for it in list(variables.values()) if not _is_leaf(it)]
+                    for name, it in list(_variables(holder).items()):
+                        if it is value:
+                            if len(self._places) >= _PLACES_MAX:
+                                self._places.clear()
+                            self._places[id(value)] = holder, name, f"{path}.{name}"
+                            return f"{path}.{name}"
+                        if not (is_quick and callable(it)) and not _is_leaf(it):
+                            level.append((f"{path}.{name}", it))
         return None
 
     def _roots(self, value: object, caller: Mapping[str, Any]) -> Iterable[Mapping[str, Any]]:
@@ -74,14 +75,6 @@ class Outside:
         name = value.__module__ if type(value) is FunctionType else _variables(value).get("__module__")
         if (module := _variables(sys.modules.get(name or type(value).__module__))) is not own:
             yield module
-
-
-def _name_in(variables: Mapping[str, Any], value: object) -> str | None:
-    # Another thread may add a variable.
-    for name, it in list(variables.items()):
-        if it is value:
-            return name
-    return None
 
 
 def _is_leaf(value: object) -> bool:

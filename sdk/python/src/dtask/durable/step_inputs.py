@@ -6,18 +6,25 @@ must therefore be the same in every process, version of Python and release of th
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import marshal
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, KeysView, Mapping, Sequence, ValuesView
 from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import PurePath
-from types import BuiltinMethodType, FunctionType, MethodDescriptorType, MethodType, MethodWrapperType, ModuleType
+from types import (
+    BuiltinMethodType,
+    FunctionType,
+    MemberDescriptorType,
+    MethodDescriptorType,
+    MethodType,
+    MethodWrapperType,
+    ModuleType,
+)
 from typing import Any
 from uuid import UUID
 
@@ -35,6 +42,8 @@ _SCALARS = (str, int, float, type(None), Enum, *_TAGGED)
 _SEQUENCES = (list, tuple, deque, KeysView, ValuesView)
 _METHODS = (MethodType, BuiltinMethodType, MethodWrapperType)
 _FUNCTIONS = (FunctionType, MethodDescriptorType, partial, type, *_METHODS)
+# Pydantic keeps the rest of a model's data in these.
+_MODEL_DATA = ("__pydantic_extra__", "__pydantic_private__")
 _text = json.JSONEncoder(sort_keys=True, check_circular=False, separators=(",", ":")).encode
 
 
@@ -59,8 +68,8 @@ class StepInput:
         state: Sequence[Any] = (),
     ) -> None:
         self._outside, self._caller, self._is_loop = outside, caller, bool(state)
-        self._names: dict[int, tuple[object, str | None]] = {}
-        """For each object that was looked up, its name outside the run. The body may assign that variable."""
+        self._paths: dict[int, tuple[object, str]] = {}
+        """The objects among the arguments that are outside the run. The body may assign their variables."""
         try:
             _, self._arguments, self._named = self._opened(function, arguments, named)
             self._encoded, self._copy = self._encode(), self._marshalled()
@@ -69,13 +78,16 @@ class StepInput:
             raise
         except Exception as error:
             problem = "it contains itself or is nested too deeply" if isinstance(error, RecursionError) else error
-            raise Refused(f"has an input that cannot be compared ({problem}); pass the id instead") from None
+            raise Refused(
+                f"has an input that cannot be compared ({problem}); pass the id instead of a row. For a client or a "
+                "wrapper, use it inside a module-level function, and pass that function"
+            ) from None
 
     def _marshalled(self) -> bytes | None:
         """A copy of the arguments if they have only built-in types. It takes a tenth of the time of `_encode`."""
         try:
             # Later versions of the format depend on reference counts.
-            return marshal.dumps((self._arguments, self._named), 2)
+            return marshal.dumps((list(self._arguments), dict(self._named)), 2)
         except ValueError:
             return None
 
@@ -89,8 +101,7 @@ class StepInput:
             return True
 
     def _encode(self) -> str:
-        arguments = [it if type(it) in JSON_SCALARS else self._argument(it) for it in self._arguments]
-        return _text([arguments, {name: self._argument(it) for name, it in self._named.items()}])
+        return _text([self._form(list(self._arguments)), self._form(self._named) if self._named else {}])
 
     def _opened(
         self, function: Any, arguments: Sequence[Any], named: Mapping[str, Any]
@@ -102,23 +113,28 @@ class StepInput:
             self._check_captures(function)
             return function, arguments, named
         owner = function.__self__ if type(function) in _METHODS else function
+        if owner is None or type(owner) in (ModuleType, MethodDescriptorType):
+            return function, arguments, named
         if isinstance(owner, type):
             self._check_class(owner)
-        elif isinstance(owner, _SCALARS):
-            # A static built-in method has None as its object.
-            arguments = arguments if owner is None else (owner, *arguments)
-        elif type(owner) not in (ModuleType, MethodDescriptorType) and not self._is_outside(owner):
+            return function, arguments if owner is function else (owner, *arguments), named
+        if isinstance(owner, (RunHandle, Context)) or (path := self._path_of_owner(owner)) is None:
             self._check_class(type(owner))
-            arguments = (owner, *arguments)
-        return function, arguments, named
+            return function, (owner, *arguments), named
+        # A decorator can turn a function into an object, and a step's function is never compared.
+        is_function = owner is function and hasattr(owner, "__wrapped__")
+        return function, arguments if is_function else (_tagged("outside", path), *arguments), named
 
-    def _is_outside(self, owner: object) -> bool:
+    def _path_of_owner(self, owner: object) -> str | None:
+        """The place of a method's object outside the run. It is then a client, whose state other runs change."""
+        if isinstance(owner, _SCALARS):
+            return None
         # A record that can be encoded is usually the run's data, for which a full search would be slow and would fail.
-        if _is_record(type(owner)) and not self._outside.is_near(owner, self._caller):
+        if _is_record(type(owner)) and self._outside.path_of(owner, self._caller, is_quick=True) is None:
             with suppress(Exception):
                 self._form(owner)
-                return False
-        return isinstance(owner, (RunHandle, Context)) or self._outside.name_of(owner, self._caller) is not None
+                return None
+        return self._outside.path_of(owner, self._caller)
 
     def _check_captures(self, function: FunctionType) -> None:
         cells, has_defaults = function.__closure__ or (), function.__defaults__ or function.__kwdefaults__
@@ -129,9 +145,9 @@ class StepInput:
             return
         names = function.__code__.co_freevars
         captured = [name for name, it in zip(names, cells, strict=True) if outside.variable_of(it, caller) is None]
-        if not (captured or has_defaults) or outside.name_of(function, caller) is not None:
+        if not (captured or has_defaults) or outside.path_of(function, caller) is not None:
             return
-        captured = [it for it in captured if outside.name_of(cells[names.index(it)], caller) is None]
+        captured = [it for it in captured if outside.path_of(cells[names.index(it)], caller) is None]
         if captured or has_defaults:
             problem = f"captures `{'`, `'.join(captured)}`" if captured else "has default values"
             values = ", ".join(it for it in captured if it != "flow") or "value"
@@ -144,29 +160,28 @@ class StepInput:
             )
 
     def _check_class(self, kind: type) -> None:
-        if "<locals>" in kind.__qualname__ and self._outside.name_of(kind, self._caller) is None:
+        if "<locals>" in kind.__qualname__ and self._outside.path_of(kind, self._caller) is None:
             raise Refused(f"runs the local class {kind.__name__}, which can capture variables; define it in a module")
-
-    def _argument(self, value: object) -> Any:
-        """A dataclass or model outside the run may be a client, whose state other runs change."""
-        if _is_record(type(value)) and (name := self._name(value, self._outside.variable_of)) is not None:
-            return _tagged("outside", name)
-        return self._form(value)
-
-    def _name(self, value: object, find: Callable[[object, Mapping[str, Any]], str | None]) -> str | None:
-        if id(value) not in self._names:
-            self._names[id(value)] = value, find(value, self._caller)
-        return self._names[id(value)][1]
 
     def _form(self, value: Any) -> Any:
         """The JSON form of a value, with tags on the types that JSON alone would not tell apart."""
         if (kind := type(value)) in JSON_SCALARS:
             return value
-        if kind is not list and kind is not dict and isinstance(value, _SCALARS):
-            if isinstance(value, Enum):
-                return _tagged(kind.__name__, value.name or value.value)
-            base = next((it for it in _TAGGED if isinstance(value, it)), None)
-            return value if base is None else _tagged(base.__name__, plain(value, zones=True))
+        if kind is list or kind is dict:
+            return self._items(value)
+        if isinstance(value, Enum):
+            return _tagged(kind.__name__, value.name or value.value)
+        if isinstance(value, _TAGGED):
+            return _tagged(next(it for it in _TAGGED if isinstance(value, it)).__name__, plain(value, zones=True))
+        if isinstance(value, defaultdict):
+            raise Refused("has a defaultdict in its input, which even a read changes; pass dict() of it")
+        if isinstance(value, (str, int, float, dict, set, frozenset, *_SEQUENCES)):
+            form = value if isinstance(value, _SCALARS) else self._items(value)
+            is_own_type = (state := _state(value)) or hasattr(kind, "_fields")
+            return _tagged(kind.__name__, [form, self._items(state)]) if is_own_type else form
+        return self._object(value)
+
+    def _items(self, value: Any) -> Any:
         if isinstance(value, dict):
             return {
                 key if type(key) is str else f"\0{_text(self._form(key))}": (
@@ -174,11 +189,9 @@ class StepInput:
                 )
                 for key, it in value.items()
             }
-        if isinstance(value, _SEQUENCES):
-            return [it if type(it) in JSON_SCALARS else self._form(it) for it in value]
         if isinstance(value, (set, frozenset)):
             return _tagged("set", sorted(_text(self._form(it)) for it in value))
-        return self._object(value)
+        return [it if type(it) in JSON_SCALARS else self._form(it) for it in value]
 
     def _object(self, value: Any) -> Any:
         kind: type = type(value)
@@ -189,19 +202,18 @@ class StepInput:
         if isinstance(value, _FUNCTIONS):
             function, arguments, named = self._opened(value, (), {})
             return _tagged("function", [getattr(function, "__name__", ""), self._form([arguments, named])])
-        try:
-            if dataclasses.is_dataclass(kind):
-                fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(kind)}
-                return _tagged(kind.__name__, self._form(fields))
-            if is_pydantic(kind):
-                return _tagged(kind.__name__, plain(value))
-            raise TypeError(f"{kind.__name__} is not JSON serializable")
-        except (TypeError, ValueError):
-            if self._names.get(id(value), (None, ""))[1] is None:
-                del self._names[id(value)]
-            if (name := self._name(value, self._outside.name_of)) is None:
-                raise
-            return _tagged("outside", name)
+        if id(value) not in self._paths:
+            try:
+                if _is_record(kind):
+                    return _tagged(kind.__name__, self._items(_state(value)))
+                if is_pydantic(kind):
+                    return _tagged(kind.__name__, plain(value))
+                raise TypeError(f"{kind.__name__} is not JSON serializable")
+            except (TypeError, ValueError):
+                if (path := self._outside.path_of(value, self._caller)) is None:
+                    raise
+                self._paths[id(value)] = value, path
+        return _tagged("outside", self._paths[id(value)][1])
 
 
 def _tagged(tag: str, form: object) -> dict[str, object]:
@@ -209,7 +221,27 @@ def _tagged(tag: str, form: object) -> dict[str, object]:
 
 
 def _is_record(kind: type) -> bool:
-    return hasattr(kind, "__dataclass_fields__") or (is_pydantic(kind) and not issubclass(kind, _SCALARS))
+    return hasattr(kind, "__dataclass_fields__") or hasattr(kind, "model_fields")
+
+
+def _state(value: object) -> dict[str, Any]:
+    """All the data of an object, also that which is private or which its declared fields leave out."""
+    kind: type = type(value)
+    slots, caches = _layout(kind)
+    found = {**getattr(value, "__dict__", {}), **{it: getattr(value, it) for it in slots if hasattr(value, it)}}
+    return {
+        name: it
+        for name, it in found.items()
+        if name not in caches and (not name.startswith("__") or (name in _MODEL_DATA and it))
+    }
+
+
+@lru_cache(1_024)
+def _layout(kind: type) -> tuple[list[str], set[str]]:
+    """The slots of a class, and its cached properties, which a body sets by reading them."""
+    members = [(base, name, type(it)) for base in kind.__mro__ for name, it in vars(base).items()]
+    slots = [name for base, name, it in members if it is MemberDescriptorType and "__slots__" in vars(base)]
+    return slots, {name for _, name, it in members if it.__name__ == "cached_property"}
 
 
 def check_keywords(function: Any, named: Mapping[str, Any]) -> None:
