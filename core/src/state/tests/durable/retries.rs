@@ -409,3 +409,23 @@ fn kept_key_of_the_last_release_is_passed_on_only_if_it_is_known_to_match() {
         assert_eq!(key.was_for(started), expected, "{kept:?} {started:?}");
     }
 }
+
+#[test]
+fn child_has_given_up_only_if_its_handler_declared_that_in_its_only_attempt() {
+    for (class, attempts, max_retries, has_given_up) in [
+        ("dtask.Fail", 1, 0, true),
+        ("Fail", 2, 3, false),
+        ("Error", 1, 3, false),
+        ("dtask::Failure", 1, 3, true),
+        ("dtask::Failure", 1, 0, false),
+    ] {
+        let mut run = at_level_5();
+        run.spawn(vec![task_entry("ship", Child)]);
+        let (_, row) = run.rig.state.journal_changes_after(0).last().expect("it has a row");
+        let (action, error_class) = (JournalAction::Failed, class.into());
+        let mut copy = run.rows();
+        copy.add(&JournalChange { action, error_class, token: None, ..row.clone() });
+        let child = copy.repeated_children("a", false).next().expect("it starts again");
+        assert_eq!(child.has_given_up(attempts, max_retries), has_given_up, "{class}");
+    }
+}
