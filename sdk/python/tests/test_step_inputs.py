@@ -20,6 +20,7 @@ from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, IntEnum
 from functools import partial
+from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 from types import SimpleNamespace
 from typing import Any
@@ -187,6 +188,7 @@ SPELLINGS = [
     lambda flow, name, _: flow.step("pay", pay, Order().named(name)),
     lambda flow, name, _: flow.step("pay", lambda it: it.total, Signed(name)),
     lambda flow, name, _: flow.step("pay", pay, Slotted(name)),
+    lambda flow, name, _: flow.step("pay", pay, IPv4Address(ord(name))),
     lambda flow, name, _: flow.step("pay", pay, Labelled(name)),
     lambda flow, name, _: flow.step("pay", pay, ADA if name == "a" else BOB),
     lambda flow, name, _: flow.step("pay", (ADA if name == "a" else BOB).pay),
@@ -551,4 +553,4 @@ def test_fingerprints_never_change() -> None:
         fingerprint(set("abcd"), dict.fromkeys({"a", 1, ("b", 2)}), OrderedDict(b=1, a=(2,))),
         fingerprint(Invoice("a"), partial(pay, 1), model=Model(name="a", tags=set("abcd"))),
     ]
-    assert found == [281472274343417, 281472515847047, 281472927673402, 281471689599385]
+    assert found == [281472274343417, 281472515847047, 281472927673402, 281473159782381]

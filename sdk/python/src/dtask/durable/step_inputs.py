@@ -202,6 +202,9 @@ class StepInput:
         if isinstance(value, _FUNCTIONS):
             function, arguments, named = self._opened(value, (), {})
             return _tagged("function", [getattr(function, "__name__", ""), self._form([arguments, named])])
+        if kind.__module__ in ("ipaddress", "fractions"):
+            # The fields of a Pydantic model can have these types.
+            return _tagged(kind.__name__, str(value))
         if id(value) not in self._paths:
             try:
                 if _is_record(kind):
