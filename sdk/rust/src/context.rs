@@ -317,7 +317,9 @@ fn output_among(upstreams: &[u8], name: &str) -> Result<Option<String>, String> 
             one["execution"]
         ));
     };
-    check_uncut(None, output.as_bytes()).map_err(|error| error.to_string())?;
+    // The task's type is unknown here.
+    check_uncut(output.as_bytes())
+        .map_err(|error| format!("{error}; if it is no command, use `upstream_result`"))?;
     Ok(Some(output.to_owned()))
 }
 

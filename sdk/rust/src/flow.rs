@@ -214,17 +214,7 @@ impl Flow {
                 let invalid = |error| format!("the event `{name}` has an invalid value: {error}");
                 return read(&value).map_err(|error| Failure::for_good(invalid(error)));
             }
-            (EntryState::Succeeded, _) => {
-                // A run that has continued with a cut result must get the same one again.
-                if kind == EntryKind::Child
-                    && let Err(error) = json::check_uncut(None, &value)
-                    && !self.is_replaying()
-                {
-                    let why = format!("cannot read the child `{name}`: {error}");
-                    return self.attempt.halt(Failure::for_good(why)).await;
-                }
-                return Ok(self.or_halt(&name, read(&value)).await);
-            }
+            (EntryState::Succeeded, _) => return Ok(self.or_halt(&name, read(&value)).await),
             (EntryState::TimedOut, _) => (TIMED_OUT, format!("the wait `{name}` timed out")),
             (_, EntryKind::Child) => {
                 let (id, error) = child_failure(&value);

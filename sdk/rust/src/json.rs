@@ -14,6 +14,9 @@ use serde_json::ser::{Formatter, Serializer};
 use self::finite::Finite;
 use crate::Error;
 
+/// The task type of a command.
+pub(crate) const COMMAND: &str = "exec";
+
 /// `serde_json` cannot read arrays and objects that are nested more deeply.
 const DEPTH_MAX: usize = 127;
 
@@ -108,13 +111,11 @@ pub(crate) fn parse<T: DeserializeOwned>(
     })
 }
 
-/// Refuses a result that can be a command's, and has the size to which a worker cuts that.
-/// `task_type` is `None` if it is unknown.
-pub(crate) fn check_uncut(task_type: Option<&str>, stored: &[u8]) -> Result<(), Error> {
+/// Refuses the result of a [`COMMAND`] if it has the size to which a worker cuts that.
+pub(crate) fn check_uncut(stored: &[u8]) -> Result<(), Error> {
     // Text is stored as a JSON string, without its final newline.
     let sizes = OUTPUT_TAIL_BYTES_MAX - 1..=OUTPUT_TAIL_BYTES_MAX;
     let is_cut = stored.len() >= *sizes.start()
-        && task_type.is_none_or(|it| it == "exec")
         && (sizes.contains(&stored.len())
             || read::<String>(stored).is_ok_and(|text| sizes.contains(&text.len())));
     let message = "the result is probably only the last 64 KiB of a command's output; write large \

@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::json::{check_uncut, parse};
+use crate::json::{COMMAND, check_uncut, parse};
 use crate::{Client, Error, Progress, StepInfo, TaskInfo, workflow};
 
 /// How long one request waits for a run to finish before it is sent again.
@@ -156,11 +156,9 @@ impl Client {
         execution: u64,
         output: Option<&str>,
     ) -> Result<R, Error> {
-        let output = match output {
-            Some(text) => {
-                check_uncut(None, text.as_bytes())?;
-                Bytes::copy_from_slice(text.as_bytes())
-            }
+        // Only the attempt has the type, which tells whether such a result may have been cut.
+        let output = match output.filter(|text| check_uncut(text.as_bytes()).is_ok()) {
+            Some(text) => Bytes::copy_from_slice(text.as_bytes()),
             None => self.raw_output(execution).await?,
         };
         if let Some(steps) = workflow::steps_in_table(&output, id, execution) {
@@ -267,8 +265,10 @@ impl Client {
 }
 
 fn checked_output(attempt: v1::Execution) -> Result<Bytes, Error> {
-    check_uncut(Some(&attempt.r#type), &attempt.output)
-        .map_err(|error| error.within(format_args!("task {}", attempt.task_id)))?;
+    if attempt.r#type == COMMAND {
+        check_uncut(&attempt.output)
+            .map_err(|error| error.within(format_args!("task {}", attempt.task_id)))?;
+    }
     Ok(attempt.output)
 }
 

@@ -48,7 +48,7 @@ impl<'a, I: Serialize> Input<'a, I> {
     }
 
     pub(super) fn of_loop(&self, initial: &[u8]) -> StepInput {
-        self.identify(initial, Some(&*self.json).filter(|json| *json != b"null"))
+        self.identify(initial, Some(&self.json))
     }
 
     /// Release 0.4.0 hashed only `main`, with sorted keys. Sorting them rounds integers beyond 64

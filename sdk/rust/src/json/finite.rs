@@ -16,6 +16,14 @@ impl<T: Serialize + ?Sized> Serialize for Finite<&T> {
     }
 }
 
+/// Whether `I` is a `&HashSet` with the default hasher. Serde has no sets, so only the type's name
+/// can tell. With another hasher, the order can be fixed and part of a recorded fingerprint.
+fn is_random_set<I: IntoIterator>() -> bool {
+    let Some((start, end)) = type_name::<&HashSet<()>>().split_once("()") else { return false };
+    let item = type_name::<I>().strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
+    item.is_some() && item == type_name::<I::Item>().strip_prefix('&')
+}
+
 /// Like [`Finite`], for a value that it owns.
 struct Item<T>(T);
 
@@ -97,8 +105,7 @@ impl<S: Serializer> Serializer for Finite<S> {
     type Error = S::Error;
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<S::Ok, S::Error> {
-        // Serde has no sets, so only the name of the collection's type can identify one.
-        if !type_name::<I>().starts_with(type_name::<&HashSet<()>>().trim_end_matches("()>")) {
+        if !is_random_set::<I>() {
             return self.0.collect_seq(items.into_iter().map(Item));
         }
         let mut items = Vec::from_iter(items.into_iter().map(Item));

@@ -104,8 +104,15 @@ async fn result_that_may_be_the_end_of_a_command_output_is_refused() -> Result<(
     };
     const MAIN: crate::DurableTask<usize, String> = crate::DurableTask::new("main");
     let worker = Worker::new().handle(print("exec"), lines).handle(print("other"), lines);
-    let worker = worker.handle_durable(MAIN, move |count, mut flow| async move {
-        Ok(flow.call("child", print("exec").with(command(count))).await.unwrap_or_default())
+    let worker = worker.handle_durable(MAIN, move |case, mut flow| async move {
+        let child = |task_type| print(task_type).with(command(65_535));
+        let race = || crate::Race::new().event("a", |it| it).task("b", child("exec"), |it| it);
+        let _ignored = match case {
+            0 => flow.call("child", child("exec")).await.map(drop),
+            1 => flow.map("child", [child("other"), child("exec")]).await.map(drop),
+            _ => flow.first::<String>("child", race()).await.map(drop),
+        };
+        Ok(String::new())
     });
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
     let client = kit.client();
@@ -118,9 +125,12 @@ async fn result_that_may_be_the_end_of_a_command_output_is_refused() -> Result<(
             assert_eq!(read, if is_cut { Err("RESULT_INEXACT".to_owned()) } else { Ok(bytes) });
         }
     }
-    let parent = client.submit(MAIN.with(65_535)).await?;
-    let error = parent.result().await.map(drop).expect_err("the child's result is cut");
-    assert!(error.to_string().contains("only the last 64 KiB"), "{error}");
+    // The first item of the map has the same size, but is no command.
+    for (case, name) in [(0, "child"), (1, "child/1"), (2, "child/b")] {
+        let parent = client.submit(MAIN.with(case)).await?;
+        let error = parent.result().await.expect_err("the child's result is cut").to_string();
+        assert!(error.contains(&format!("`{name}`: the result is probably only")), "{error}");
+    }
     Ok(())
 }
 

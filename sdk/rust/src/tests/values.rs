@@ -1,6 +1,7 @@
 //! A payload, a result or a checkpoint arrives equal, or is refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::mpsc;
 
 use serde::Serialize;
@@ -15,6 +16,16 @@ enum Shape {
     Newtype(f64),
     Tuple(u8, f32),
     Struct { sides: Vec<Option<f64>> },
+}
+
+#[test]
+fn only_a_set_with_the_default_hasher_is_sorted() -> serde_json::Result<()> {
+    let items = || ('a'..='z').map(|letter| (letter, "x"));
+    let random = HashSet::<_>::from_iter(items());
+    assert_eq!(json::to_vec(&[random])?, serde_json::to_vec(&[Vec::from_iter(items())])?);
+    let fixed = HashSet::<_, BuildHasherDefault<DefaultHasher>>::from_iter(items());
+    assert_eq!(json::to_vec(&fixed)?, serde_json::to_vec(&fixed)?);
+    Ok(())
 }
 
 #[test]

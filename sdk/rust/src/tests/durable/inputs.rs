@@ -4,6 +4,18 @@ use std::collections::{HashMap, HashSet};
 
 use super::*;
 
+/// The cases run together, because each mostly waits for its scheduler to start.
+#[tokio::test]
+async fn body_gets_data_only_through_its_input() -> Result<(), Error> {
+    tokio::try_join!(
+        list_that_has_shrunk_diverges_in_every_spelling(),
+        edit_diverges_only_if_it_changes_an_input_or_skips_a_started_step(),
+        body_that_changes_its_input_fails_the_run(),
+        input_without_json_or_a_missing_resource_stops_before_the_effect(),
+    )
+    .map(drop)
+}
+
 /// Pays each row in one of several spellings, and waits after each.
 async fn pay_all(spelling: u32, rows: &[&str], flow: &mut Flow) -> Result<(), Failure> {
     #[derive(Clone, serde::Serialize)]
@@ -40,7 +52,6 @@ async fn pay_all(spelling: u32, rows: &[&str], flow: &mut Flow) -> Result<(), Fa
     Ok(())
 }
 
-#[tokio::test]
 async fn list_that_has_shrunk_diverges_in_every_spelling() -> Result<(), Error> {
     let (worker, effects) = worker(async |spelling, mut flow: Flow, _| {
         // The third attempt has the first list again, as after a repair.
@@ -64,7 +75,6 @@ async fn list_that_has_shrunk_diverges_in_every_spelling() -> Result<(), Error> 
     Ok(())
 }
 
-#[tokio::test]
 async fn edit_diverges_only_if_it_changes_an_input_or_skips_a_started_step() -> Result<(), Error> {
     let (worker, effects) = worker(async |case, mut flow: Flow, effects: Effects| {
         let is_edited = flow.context().attempt() == 2;
@@ -90,6 +100,13 @@ async fn edit_diverges_only_if_it_changes_an_input_or_skips_a_started_step() -> 
                 });
                 lost.await?
             }
+            (5, _) => {
+                let pay =
+                    flow.repeat("all", is_edited.then_some(7), 0, |_, _, mut flow| async move {
+                        flow.step("pay", "pay", effect).await.map(ControlFlow::Break)
+                    });
+                pay.await?
+            }
             _ => flow.step("pay", "pay", effect).await?,
         };
         flow.sleep("nap", HOUR).await;
@@ -97,7 +114,7 @@ async fn edit_diverges_only_if_it_changes_an_input_or_skips_a_started_step() -> 
     });
     let (worker, errors) = with_errors(worker);
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
-    for case in 0..5 {
+    for case in 0..6 {
         assert_eq!(outcome(&kit, case).await?, "");
         assert_eq!(effects.take(), ["pay"], "{case}");
         let error = errors.take().concat();
@@ -106,7 +123,6 @@ async fn edit_diverges_only_if_it_changes_an_input_or_skips_a_started_step() -> 
     Ok(())
 }
 
-#[tokio::test]
 async fn body_that_changes_its_input_fails_the_run() -> Result<(), Error> {
     async fn add(total: &Mutex<u32>, fails: bool) -> Result<(), Failure> {
         *total.lock().expect("no panic") += 1;
@@ -133,7 +149,6 @@ async fn body_that_changes_its_input_fails_the_run() -> Result<(), Error> {
     Ok(())
 }
 
-#[tokio::test]
 async fn input_without_json_or_a_missing_resource_stops_before_the_effect() -> Result<(), Error> {
     let (worker, effects) = worker(async |_, mut flow: Flow, _| {
         match flow.context().attempt() {
