@@ -30,7 +30,11 @@ fn list_that_shrinks_diverges_however_the_row_is_passed() -> Result<()> {
         ("long", "(seq 20000; echo $row) | dtask flow step pay --stdin -- $pay", other),
         ("given", "dtask flow step pay --input $row -- $pay", "the value of --input"),
         ("loop", r#"dtask flow loop pay -- sh -c "$pay; dtask flow done" $row"#, other),
-        ("state", r#"dtask flow loop pay --from $row -- sh -c "$pay; dtask flow done""#, other),
+        (
+            "state",
+            r#"dtask flow loop pay --input 1 --from $row -- sh -c "$pay; dtask flow done""#,
+            other,
+        ),
         ("child", "dtask flow start pay -- true $row; $pay", other),
     ];
     let script = |call: &str, later: &str| {
@@ -56,7 +60,6 @@ fn wrong_call_diverges_before_it_runs_until_a_deploy_repairs_it() -> Result<()> 
         ("loop", "echo | dtask flow loop pay --input 1 -- dtask flow done", "add </dev/null"),
         ("descriptor", "bash -c 'dtask flow step pay -- cat <(echo a)'", "reads /dev/fd/"),
         ("option", "dtask flow step pay --retrys 3 -- true", "'--retrys'"),
-        ("unit", "dtask flow step pay --timeout 5 -- true", "without a unit"),
         ("race", "dtask flow first a key --event go", "unexpected argument '--event'"),
         ("child", "dtask flow call a --type t --env A=b", "--env: applies only to a command"),
         ("timer", "timeout 600 dtask flow event go", "--timeout 5s"),

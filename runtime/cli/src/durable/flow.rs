@@ -118,7 +118,7 @@ pub(crate) enum FlowCommand {
     /// redirect the output of its steps. If it has called `dtask flow done`, its output is instead
     /// the loop's result, which is printed. If it fails, the loop exits with its code.
     ///
-    /// A replay compares the loop as it does a step, and --from counts as a part of the command.
+    /// A replay compares the loop as it does a step, and also compares --from.
     #[command(after_help = "Examples:
   dtask flow loop month --from 1 -- ./bill-month.sh")]
     Loop {
@@ -244,10 +244,9 @@ impl FlowCommand {
         key::check_process()?;
         let operation = match self {
             Self::Step(step) => return step.prepare().map(|(it, step)| (it, Some(step))),
-            Self::Sleep { name, duration } => Operation::Sleep {
-                name: name.clone(),
-                ms: parse_duration_ms("duration", duration).map_err(Failure::from)?,
-            },
+            Self::Sleep { name, duration } => {
+                Operation::Sleep { name: name.clone(), ms: duration_ms("duration", duration)? }
+            }
             Self::Event { name, timeout } => {
                 let timeout_ms = optional_ms("--timeout", timeout.as_deref())?;
                 Operation::Event { name: name.clone(), timeout_ms }
@@ -311,6 +310,11 @@ fn disconnected(error: io::Error) -> Failure {
     Failure::new(code::UNREACHABLE, message)
 }
 
-fn optional_ms(option: &str, text: Option<&str>) -> Result<Option<u64>, Failure> {
-    Ok(text.map(|text| parse_duration_ms(option, text)).transpose()?)
+/// A duration is often computed from data, which no deploy repairs, so an invalid one fails the run.
+fn duration_ms(option: &str, text: &str) -> Result<u64, Stop> {
+    parse_duration_ms(option, text).map_err(|error| Stop::Fail(error.into()))
+}
+
+fn optional_ms(option: &str, text: Option<&str>) -> Result<Option<u64>, Stop> {
+    text.map(|text| duration_ms(option, text)).transpose()
 }

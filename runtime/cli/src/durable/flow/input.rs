@@ -44,9 +44,11 @@ impl InputArgs {
             return Ok(Input::default());
         }
         let stdin = stdin.map_or_else(unread_stdin, Stdin::Read);
+        let state = state.map(|it| it.as_bytes().to_vec());
         if let Some(value) = &self.input {
-            let compared = Compared::Given(value.as_bytes().into());
-            return Ok(Input { earlier: None, compared: Some((compared, stdin)) });
+            let compared =
+                Compared::Given([value.as_bytes(), state.as_deref().unwrap_or_default()].join(&0));
+            return Ok(Input { earlier: state, compared: Some((compared, stdin)) });
         }
         if let Some(path) = command.iter().find_map(|word| readable_descriptor(word)) {
             let message = format!("the command reads {path}, which a replay cannot compare");
@@ -55,7 +57,6 @@ impl InputArgs {
             return Err(Failure::usage(message).hint(hint).into());
         }
         let command = Vec::from_iter(command.iter().map(|word| word.as_bytes())).join(&0);
-        let state = state.map(|it| it.as_bytes().to_vec());
         let bytes = OsString::into_encoded_bytes;
         let compared = Compared::Implicit {
             command: command.clone(),

@@ -61,9 +61,10 @@ impl Inputs {
         };
         let stable = |data| self.without_worker(self.without_attempt(data, mask));
         let (mut hashed, mut parts) = match compared {
-            Compared::Given(value) => {
-                (vec![self.without_attempt(value, mask)], "the value of --input".to_owned())
-            }
+            Compared::Given(value) => (
+                vec![self.without_attempt(value, mask)],
+                "the value of --input, and --from of a loop".to_owned(),
+            ),
             Compared::Implicit { command, state, mut variables, directory } => {
                 let is_first = directory == self.directory.as_bytes();
                 let directory = if is_first { OWN_DIRECTORY.into() } else { stable(directory) };

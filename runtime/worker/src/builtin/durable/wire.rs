@@ -135,7 +135,7 @@ pub struct Input {
 
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Compared {
-    /// The value of `--input`.
+    /// The value of `--input`, a NUL byte and the initial state of a loop.
     Given(Vec<u8>),
     Implicit {
         /// The words of the command, separated by NUL bytes.
