@@ -192,7 +192,7 @@ impl Attempt {
             )
         });
         if let Some(reason) = state.refusal.take().or(raced) {
-            replay.call(Call::Refuse(reason.into()));
+            replay.call(Call::Refuse(reason));
         }
         Some(replay.finish(exit))
     }
