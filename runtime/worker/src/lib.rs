@@ -7,7 +7,6 @@
 mod alarm;
 #[cfg_attr(not(feature = "builtin"), path = "no_builtin.rs")]
 mod builtin;
-mod call_warnings;
 mod config;
 mod detached;
 mod function;
@@ -30,7 +29,6 @@ pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix,
 pub use builtin::{
     SecretMask, StderrTail, commit_calls, exit_code, flow_fuzzing, flow_wire, retry_after,
 };
-pub use call_warnings::{CallWarnings, ReplayedSteps};
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use detached::run_detached;
 pub use function::{TaskError, TaskHandle, start_function};
