@@ -166,7 +166,8 @@ class Replay:
         return refused(
             f"the code gave the {_word(kind)} `{name}` another input{'' if kind in _WITH_BODY else ' or type'} than "
             "before, so it could get another call's result; take whatever varies between attempts from a step or "
-            "flow.now(), or use flow.options(any_input=True) if the difference does not matter"
+            "flow.now(), then cancel this run and submit it again; only if the difference does not matter, use "
+            "flow.options(any_input=True)"
         )
 
     def refuse(self, reason: str) -> None:

@@ -9,8 +9,8 @@ const FULL_NAME_BYTES_MAX = 512;
 /** The number of unread entries that a divergence names. */
 const NAMED_ENTRIES_MAX = 3;
 const INPUT_ADVICE =
-  'take whatever varies between attempts from a step, ' +
-  'or set the option { anyInput: true } on the call if the difference does not matter';
+  'take whatever varies between attempts from a step, then cancel this run and submit it again; ' +
+  'only if the difference does not matter, set the option { anyInput: true } on the call';
 
 /** The function outside its loops, or one iteration of a loop. */
 export class Level {
