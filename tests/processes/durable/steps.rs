@@ -7,7 +7,7 @@ use crate::durable::script_cluster::{PATIENCE, Scripts};
 
 #[test]
 fn step_has_its_own_retries_and_timeout() -> Result<()> {
-    let scripts = Scripts::start(4)?;
+    let scripts = Scripts::start(5)?;
     let tries = r#"echo row | dtask flow step load --stdin --retries 2 --retry-delay 0s -- \
             sh -c 'cat >> "$TRACE"; exit 3'
         note "caught $?""#;
@@ -23,6 +23,8 @@ fn step_has_its_own_retries_and_timeout() -> Result<()> {
         note "caught $?") | cat"#;
     scripts.submit("slow", "--max-retries 0", slow)?;
     scripts.submit("plain", "--max-retries 0", "dtask flow step a --timeout 1ms -- sleep 600")?;
+    let orphan = "dtask flow step a --retries 0 --timeout 1s -- sh -c 'sleep 600 &' || note caught";
+    scripts.submit("orphan", "--max-retries 0", orphan)?;
     let restarted = tries.replace("--stdin", "--any-input");
     scripts.submit("restarted", "--max-retries 0", &restarted)?;
 
@@ -31,6 +33,8 @@ fn step_has_its_own_retries_and_timeout() -> Result<()> {
     scripts.succeeds("slow", &["caught 124"])?;
     scripts.fails("plain", "timed out after 1ms")?;
     scripts.succeeds("restarted", &["row", "row", "row", "caught 3"])?;
+    scripts.fails("orphan", "one of its processes did not stop")?;
+    ensure!(scripts.trace("orphan").is_empty());
     Ok(())
 }
 

@@ -86,9 +86,9 @@ async fn wait_or_stop(
     let closed = timeout(limits::STOP_GRACE + KILL_WAIT, exited);
     let (has_stopped, closed) = tokio::join!(stop(Vec::from_iter(pid)), closed);
     if !has_stopped || closed.is_err() {
-        out::note(&format!(
-            "[dtask: the step `{name}` timed out, but one of its processes may still be running]"
-        ));
+        // The script must not go on beside it. The end of the attempt kills its whole group.
+        let message = format!("the step `{name}` timed out, and one of its processes did not stop");
+        return Err(Failure::new(code::REFUSED, message));
     }
     Ok(None)
 }
