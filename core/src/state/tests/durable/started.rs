@@ -117,13 +117,13 @@ fn caught_failure_of_a_step_that_has_used_its_key_stays_in_doubt_until_it_is_und
         let mut run = at_level_4();
         let other = Vec::from_iter(has_other_step.then(|| result("reserve", Step, "")));
         compensate(&mut run, &[&other[..], &calls].concat());
-        let doubt = has_other_step.then(|| RepeatedWork::KeyInDoubt("pay".into()));
+        let doubt = has_other_step.then(|| RepeatedWork::InDoubt("pay".into()));
         assert_eq!(run.rows().repeated_work(false), Vec::from_iter(doubt));
     }
     let mut run = at_level_4();
     run.spawn(vec![children::task_entry("u", EntryKind::Undo)]);
     calls.into_iter().for_each(|it| run.add(it));
-    assert_eq!(run.rows().repeated_work(false), [RepeatedWork::Harmful("pay".into())]);
+    assert_eq!(run.rows().repeated_work(false), [RepeatedWork::InDoubt("pay".into())]);
 }
 
 #[test]

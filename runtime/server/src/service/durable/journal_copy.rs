@@ -16,8 +16,8 @@ pub(super) const PAGE_ROWS: u32 = 2_000;
 /// The `from_step` that repeats the same calls as a plain retry, even with another payload or if
 /// it may repeat an effect. No full name starts with `/`.
 pub(super) const FROM_FAILED: &str = "/failed";
-pub(super) const ALL_STEPS: &str =
-    "to run every step again, retry the task with `--all-steps` or `all_steps`";
+/// The end of many hints, which gRPC cuts at 250 bytes.
+pub(super) const ALL_STEPS: &str = "to run every step again, pass `--all-steps` or `all_steps`";
 
 impl Api {
     pub(super) async fn read_journal(

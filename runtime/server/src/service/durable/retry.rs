@@ -167,17 +167,20 @@ fn refusal(error: &CopyError, run: RunNumber, repeat: Repeat<'_>, effects: &[Str
         CopyError::MaybeNotUndone { undo, .. } => {
             let undo = dtask_core::spec::text::shell_operand(undo);
             format!(
-                "name the first call that was undone with `--from` or `from_step`, which is \
-                 `--from {undo}` if that `undo` comes before its step, or {ALL_STEPS}"
+                "`--from {undo}` reuses the calls before that `undo`, so pass it only if nothing has \
+                 undone them; if all were undone: {ALL_STEPS}"
             )
         }
-        CopyError::WithoutUndo(_) => {
+        CopyError::WithoutUndo(_) | CopyError::Released(_) => {
             format!("if that is safe, or once you have undone it: {ALL_STEPS}")
         }
         CopyError::InheritedIteration => {
             format!("name the outermost loop with `--from`, or {ALL_STEPS}")
         }
-        CopyError::NotUndone(_) | CopyError::Released(_) => ALL_STEPS.into(),
+        CopyError::NotUndone(_) => format!(
+            "first retry the compensation's own task, which `dtask task steps` shows; once that \
+             has succeeded: {ALL_STEPS}"
+        ),
         CopyError::Superseded(_) if repeat == Repeat::Failed => ALL_STEPS.into(),
         CopyError::UnknownCall(_)
         | CopyError::MapItem(_)
@@ -190,16 +193,14 @@ fn refusal(error: &CopyError, run: RunNumber, repeat: Repeat<'_>, effects: &[Str
 /// The refusal of a plain retry that [`FROM_FAILED`] would accept. With `keeps_key`, that lets a step
 /// keep its idempotency key after a compensation.
 fn may_repeat(effects: &[String], keeps_key: bool) -> ApiError {
-    let mut hint = format!(
-        "if that is safe, pass `--from {FROM_FAILED}`, or `{FROM_FAILED}` as `from_step`, which \
-         repeats only the calls that this retry would"
-    );
-    if keeps_key {
-        hint += &format!(
-            ", and lets the step that failed last keep its idempotency key for the same input; if a \
-             compensation has undone that step: {ALL_STEPS}"
-        );
-    }
+    let rest = match keeps_key {
+        true => format!(
+            "so that the step that failed last keeps its idempotency key; if a compensation has \
+             undone that step: {ALL_STEPS}"
+        ),
+        false => "which repeats only the calls that this retry would".into(),
+    };
+    let hint = format!("if that is safe, pass `--from {FROM_FAILED}` (or `from_step`), {rest}");
     ApiError::invalid("from_step", effects.join("; "), hint)
 }
 
@@ -213,8 +214,8 @@ fn needs_choice(detail: impl Into<String>) -> ApiError {
 pub(in crate::service) fn other_payload(detail: impl Into<String>) -> ApiError {
     let hint = format!(
         "if the results are still valid, pass `--from {FROM_FAILED}`, which keeps the idempotency \
-         keys unless you pass a payload; otherwise name the first step to repeat with `--from` or \
-         `from_step`, or {ALL_STEPS}"
+         keys unless you pass a payload; otherwise name the first step to repeat with `--from`, or \
+         {ALL_STEPS}"
     );
     ApiError::invalid("all_steps", detail, hint)
 }
