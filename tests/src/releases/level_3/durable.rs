@@ -57,7 +57,7 @@ pub(super) fn finish(site: &Deployment, dtask: &Path) -> Result<()> {
     }
     site.cli(dtask, "task cancel saga")?;
     // This run takes its journal from the history database.
-    site.cli(dtask, "task retry stuck")?;
+    site.cli(dtask, "task retry stuck --from /failed")?;
 
     // The last step of `settled` is named after the results of all earlier calls.
     let results = "build 3 ada 7 new 4 child 1 a b fast fast now buffered";
