@@ -9,8 +9,8 @@ use dtask_core::frame::WorkerFrame;
 use dtask_core::id::{SessionId, Token};
 use dtask_core::spec::draft::check_id;
 use dtask_core::spec::durable::{
-    Committed, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, Suspension,
-    check_name, escape_name, is_below,
+    Committed, EntryKind, EntryState, JournalChanges, JournalEntry, JournalWrite, StartedStep,
+    Suspension, check_name, escape_name, is_below,
 };
 use dtask_core::wire::worker::{decode_worker_frame, encode_worker_frame};
 use dtask_server::convert::keys::resolve_task_id;
@@ -42,7 +42,7 @@ pub(crate) fn run(data: &[u8]) {
 }
 
 /// A service that repeats one response never diverges from its own journal, and never has an entry
-/// written twice. An invalid response is refused with the path of the field.
+/// other than `#started` written twice. An invalid response is refused with the path of the field.
 fn response(body: &[u8], succeeds: bool) {
     let (mask, mut journal) = (SecretMask::new(&[SECRET.to_owned()], &[]), Journal::new());
     for _ in 0..REQUESTS_MAX {
@@ -53,7 +53,10 @@ fn response(body: &[u8], succeeds: bool) {
         let (exit, outcomes) = match replayed {
             Ok(replayed) => replayed,
             Err(error) => {
-                return assert!(error.contains("calls") || error.starts_with("result"), "{error}");
+                let has_path = error.contains("calls") || error.contains(": result");
+                // The service chooses the text of its own refusal.
+                let is_own = !error.starts_with("invalid 202 response");
+                return assert!(has_path || is_own, "{error}");
             }
         };
         check_outcomes(body, &outcomes, &journal);
@@ -80,7 +83,12 @@ fn commit(journal: &mut Journal, changes: JournalChanges) -> Committed {
     }
     let waits = changes.entries.iter().filter(|it| it.is_wait()).cloned().collect();
     for entry in changes.entries {
-        assert_eq!(journal.insert(entry.name.clone(), entry), None);
+        let is_start = StartedStep::of_entry(&entry).is_some();
+        if entry.kind == EntryKind::Step {
+            let started = journal.values().find_map(StartedStep::of_entry);
+            assert_eq!(started.map(|it| it.name).as_ref(), Some(&entry.name));
+        }
+        assert!(journal.insert(entry.name.clone(), entry).is_none() || is_start);
     }
     Committed { waits, ..Committed::default() }
 }

@@ -13,9 +13,14 @@ use serde_json::{Value, json};
 use crate::durable::script_cluster::{PATIENCE, Scripts};
 use crate::durable::steps::{drain, until_interrupted};
 
+const AS_IS: &str = "as is";
+/// The value of a step whose response is lost.
+const LOST: &str = "lost";
+
 /// A cluster whose worker may call a scripted service. The task's body is a list of responses, each
-/// a status and a body, and the attempts of a task get them in turn. A response waits for the file
-/// that its third element names.
+/// a status and a body, and the attempts of a task get them in turn. A response is repeated until its
+/// steps have been announced and run, unless its third element is `AS_IS`. Any other third element
+/// is a file for which each step waits.
 struct Service {
     scripts: Scripts,
     url: String,
@@ -47,6 +52,11 @@ impl Service {
         let payload = json!({"url": self.url, "body": responses, "secret_headers": secret_headers});
         submit(&self.scripts, id, "--durable", &payload)
     }
+
+    /// The `step` of each request that has had one since the last call.
+    fn named_steps(&self) -> Vec<Value> {
+        self.requests.try_iter().filter_map(|it| it.body.get("step").cloned()).collect()
+    }
 }
 
 fn submit(scripts: &Scripts, id: &str, options: &str, payload: &Value) -> Result<()> {
@@ -72,13 +82,16 @@ fn respond(
     let body: Value = serde_json::from_slice(&body)?;
     let turn = turns.entry(headers["dtask-task-id"].clone()).or_default();
     let responses = body.get("body").unwrap_or(&body).as_array().context("no responses")?;
-    let response = &responses[(*turn).min(responses.len() - 1)];
+    let mut response = responses[(*turn).min(responses.len() - 1)].clone();
+    let gate = response[2].as_str().filter(|it| *it != AS_IS && body["step"].is_object());
+    let gate = gate.map(str::to_owned);
+    if response[2] == AS_IS || !announce(&body, &mut response) {
+        *turn += 1;
+    }
     let text = response[1]
         .to_string()
         .replace("AUTHORIZATION", headers.get("authorization").map_or("", |it| it));
     let response = format!("HTTP/1.1 {} X\r\nconnection: close\r\n\r\n{text}", response[0]);
-    let gate = responses.get(*turn).and_then(|it| it[2].as_str()).map(str::to_owned);
-    *turn += 1;
     let attempt = headers["dtask-task-attempt"].clone();
     // The test may have ended.
     let _ = requests.send(Request { key: headers["idempotency-key"].clone(), attempt, body });
@@ -87,6 +100,27 @@ fn respond(
         std::thread::sleep(Duration::from_millis(10));
     }
     Ok(reader.get_mut().write_all(response.as_bytes())?)
+}
+
+/// Gives the named step an outcome. Returns true if the response now ends by announcing a step.
+fn announce(request: &Value, response: &mut Value) -> bool {
+    let mut calls = response[1]["calls"].as_array().cloned().unwrap_or_default();
+    for (index, call) in calls.iter_mut().enumerate() {
+        let Some(name) = call["step"].as_str() else { continue };
+        let is_named = request["step"]["name"] == name && request["step"]["input"] == call["input"];
+        if is_named && call["value"] == LOST {
+            *response = json!([503, LOST]);
+            break;
+        } else if is_named {
+            call["value"] = call["value"].clone();
+            response[1]["calls"][index] = call.clone();
+        } else if request["journal"][name]["state"].as_str().is_none_or(|it| it == "pending") {
+            call.as_object_mut().expect("a call").retain(|it, _| it != "value" && it != "error");
+            *response = accepted(&calls[..=index]);
+            return true;
+        }
+    }
+    false
 }
 
 fn accepted(calls: &[Value]) -> Value {
@@ -116,20 +150,14 @@ fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> 
         json!({"map": "none", "task": {"type": "exec"}, "payloads": []}),
         json!({"undo": "refund", "task": exec(&["true"])}),
     ];
-    // Whether a wait takes one request or two depends on timing, so each response has a new step.
-    let mut responses = vec![accepted(&calls[..1]), json!([503, "busy"])];
-    let steps = Vec::from_iter(
-        (0..8).map(|number| json!({"step": format!("step-{number}"), "input": null})),
-    );
-    responses
-        .extend((1..=steps.len()).map(|count| accepted(&[&calls[..], &steps[..count]].concat())));
-    responses.push(finished(&[&calls[..], &steps].concat()));
-    service.submit("all", responses.into())?;
+    // The last response is repeated until the function reaches this step.
+    let last = finished(&[&calls[..], &[json!({"step": "last", "input": null})]].concat());
+    service.submit("all", json!([accepted(&calls[..1]), [503, "busy"], last]))?;
     ensure!(service.scripts.result("all")? == "done");
 
     let requests = Vec::from_iter(service.requests.try_iter());
     let keys = BTreeSet::from_iter(requests.iter().map(|it| &it.key));
-    ensure!(requests[1].key == requests[2].key && keys.len() == requests.len() - 1, "{keys:?}");
+    ensure!(requests[2].key == requests[3].key && keys.len() == requests.len() - 1, "{keys:?}");
     ensure!(requests[0].body["journal"] == json!({}) && requests[0].key.starts_with("all:1:"));
     let journal = &requests.last().context("no request")?.body["journal"];
     let [hello, bad] = ["hello", "bad"].map(|name| journal[name]["id"].as_str().unwrap_or("none"));
@@ -186,13 +214,13 @@ fn later_attempts_show_names_as_they_were_given_and_text_as_a_string() -> Result
 }
 
 #[test]
-fn pause_drain_and_near_timeout_record_all_steps_of_a_response_and_end_the_attempt() -> Result<()> {
+fn pause_drain_and_near_timeout_record_the_running_step_and_start_no_other() -> Result<()> {
     let mut service = Service::start()?;
-    let steps = ["a", "b", "c"].map(|name| json!({"step": name, "input": null}));
+    let steps = ["a", "b"].map(|name| json!({"step": name, "input": null}));
     for (id, timeout) in [("paused", "1h"), ("late", "8s"), ("drained", "1h")] {
         let (scripts, requests) = (&mut service.scripts, &service.requests);
         let gate = scripts.0.folder().join(format!("{id}.go"));
-        let body = json!([accepted(&steps[..1]), [202, {"calls": steps}, gate], finished(&steps)]);
+        let body = json!([[202, {"calls": steps, "result": null}, gate]]);
         let options = format!("--durable --max-retries 0 --timeout {timeout}");
         submit(scripts, id, &options, &json!({"url": service.url, "body": body}))?;
         requests.recv_timeout(PATIENCE)?;
@@ -212,8 +240,10 @@ fn pause_drain_and_near_timeout_record_all_steps_of_a_response_and_end_the_attem
             scripts.0.restart_worker(1)?;
         }
         let Request { attempt, body, .. } = requests.recv_timeout(PATIENCE)?;
-        ensure!(attempt == "2" && body["journal"]["c"]["state"] == "succeeded", "{id}: {body}");
+        let journal = json!({"a": {"state": "succeeded", "value": null}});
+        ensure!(attempt == "2" && body["journal"] == journal, "{id}: {body}");
         scripts.until(id, "succeeded")?;
+        ensure!(requests.try_iter().count() == 1);
     }
     Ok(())
 }
@@ -230,9 +260,10 @@ fn step_is_retried_with_new_keys_and_another_type_of_child_diverges() -> Result<
     service.submit("tries", json!([failed, failed, failed, finished(&calls)]))?;
     service.scripts.until("tries", "succeeded")?;
     let requests = Vec::from_iter(service.requests.try_iter());
-    ensure!(BTreeSet::from_iter(requests.iter().map(|it| &it.key)).len() == 4);
-    let (third, last) = (&requests[2].body, &requests[3].body["journal"]);
-    ensure!(third["retries"]["pay"] == 2 && third["journal"]["pay"].is_null(), "{third}");
+    let tries = Vec::from_iter(requests.iter().filter(|it| it.body["step"].is_object()));
+    ensure!(BTreeSet::from_iter(tries.iter().map(|it| &it.key)).len() == 3);
+    let (third, last) = (&tries[2].body, &requests.last().context("no request")?.body["journal"]);
+    ensure!(third["retries"]["pay"] == 2 && third["step"] == tries[0].body["step"], "{third}");
     ensure!(last["pay"]["error"] == "busy" && last["refund#released"].is_object(), "{last}");
 
     let start = |kind: &str| accepted(&[json!({"start": "a", "task": {"type": kind}})]);
@@ -253,7 +284,11 @@ fn unusable_202_fails_without_a_retry_and_a_wrong_call_diverges() -> Result<()> 
         (one(json!({"call": "a", "task": {"type": "t", "id": "x"}})), "cannot have `id`"),
     ];
     let secret = one(json!({"call": "a", "task": exec(&["echo", "AUTHORIZATION"])}));
+    let as_is = |calls: Value| json!([[202, {"calls": calls}, AS_IS]]);
     let refused = [
+        (as_is(json!([{"step": "a", "input": 1, "value": 2}])), "before a request named it"),
+        (as_is(json!([step, {"event": "b"}])), "before a request named it"),
+        (as_is(json!([step])), "has no outcome for it"),
         (json!([one(json!({"step": "a"}))]), "calls[0].input: is required"),
         (json!([secret]), "value of a secret"),
         (json!([one(step.clone()), [200, "done"]]), "finished without listing its calls"),
@@ -273,6 +308,54 @@ fn unusable_202_fails_without_a_retry_and_a_wrong_call_diverges() -> Result<()> 
     }
     submit(&service.scripts, "get", "--durable", &json!({"url": service.url, "method": "GET"}))?;
     service.scripts.fails("get", "a GET cannot carry the journal").map(drop)
+}
+
+#[test]
+fn step_that_lost_its_reply_is_not_replaced_by_another_name_or_input() -> Result<()> {
+    let service = Service::start()?;
+    let lost = accepted(&[json!({"step": "pay", "input": 1, "value": LOST})]);
+    let advice = "the started step `pay`; deploy the earlier code again, or choose the branch";
+    for (id, name, input, error) in
+        [("name", "pay2", 1, advice), ("input", "pay", 2, "another input")]
+    {
+        service.submit(id, json!([lost, finished(&[json!({"step": name, "input": input})])]))?;
+        service.scripts.diverges(id, error)?;
+        let named = service.named_steps();
+        ensure!(matches!(&named[..], [it] if it["name"] == "pay" && it["input"] == 1), "{named:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn step_that_lost_its_reply_keeps_its_key_after_a_compensation() -> Result<()> {
+    let service = Service::start()?;
+    let calls = |value: &str| {
+        let undo = json!({"undo": "free", "task": exec(&["true"])});
+        let pay = json!({"step": "pay", "input": 1, "value": value});
+        [undo, json!({"step": "book", "input": 1}), pay]
+    };
+    let body = json!([accepted(&calls(LOST)), finished(&calls("paid"))]);
+    let payload = json!({"url": service.url, "body": body});
+    submit(&service.scripts, "saga", "--durable --max-retries 0", &payload)?;
+    service.scripts.until("saga", "failed")?;
+    let first = service.named_steps();
+    let refusal = service.scripts.cli("task retry saga").err().context("not refused")?;
+    ensure!(refusal.to_string().contains("`pay`"), "{refusal}");
+    service.scripts.cli("task retry saga --from /failed")?;
+    service.scripts.until("saga", "succeeded")?;
+    let second = service.named_steps();
+    ensure!(first[0]["key"] != second[0]["key"] && first[1] == second[1], "{first:?} {second:?}");
+    Ok(())
+}
+
+#[test]
+fn step_before_an_invalid_call_is_recorded() -> Result<()> {
+    let service = Service::start()?;
+    let calls = [json!({"step": "pay", "input": 1}), json!({"event": "a", "timout": "1s"})];
+    service.submit("typo", json!([accepted(&calls), finished(&calls[..1])]))?;
+    service.scripts.until("typo", "succeeded")?;
+    ensure!(service.named_steps().len() == 1);
+    Ok(())
 }
 
 #[test]
@@ -320,17 +403,19 @@ mod services {
         }
     }
 
-    #[test]
-    fn example_in_the_guide_completes_an_order() -> Result<()> {
+    /// Starts the guide's service with this function in place of `charge`, and submits an order.
+    fn order(charge: &str) -> Result<(Scripts, Example)> {
         let port = free_port()?;
         let url = format!("http://127.0.0.1:{port}");
         let scripts = Scripts::start_with(1, &format!("--allow-http {url}"))?;
         let page = text(&root().join("docs/guides/handlers.md")).1;
         let program =
             page.split("```").find_map(|block| block.strip_prefix("python\n# service.py PORT"));
+        let program = program.context("the guide has no example")?;
+        let program = program.replace(r#""charge", charge"#, &format!(r#""charge", {charge}"#));
         let mut python = Command::new("python3");
-        python.args(["-c", program.context("the guide has no example")?, &port.to_string()]);
-        let _example = Example(spawn(python, &scripts.0.folder().join("service.log"))?);
+        python.args(["-c", &program, &port.to_string()]);
+        let example = Example(spawn(python, &scripts.0.folder().join("service.log"))?);
         scripts.0.until("the service listens", PATIENCE, |_| {
             Ok(TcpStream::connect(("127.0.0.1", port)).ok())
         })?;
@@ -341,6 +426,18 @@ mod services {
             "--durable",
             &json!({"url": url, "body": {"items": ["pen", "ink"]}}),
         )?;
+        Ok((scripts, example))
+    }
+
+    #[test]
+    fn example_in_the_guide_refuses_a_closure() -> Result<()> {
+        let (scripts, _example) = order("lambda key, _: charge(key, body)")?;
+        scripts.diverges("order", "only through its arguments")
+    }
+
+    #[test]
+    fn example_in_the_guide_completes_an_order() -> Result<()> {
+        let (scripts, _example) = order("charge")?;
         scripts.until("order", "event")?;
         scripts.cli("task send order approval \"ada\"")?;
         let result = scripts.result("order")?;

@@ -12,20 +12,12 @@ use crate::service::Api;
 use crate::service::reads::one::optional;
 
 const CHILDREN_PER_QUERY: usize = 1_000;
-const UNRECORDED_STEP: &str = "may have run a step in its last request, and that step would get a \
-                               new idempotency key";
-
-/// Whether a task is an HTTP function. Its service runs a step before the worker learns of it, so
-/// the journal cannot show which one has started.
-pub(super) fn hides_started_step(task: &TaskView) -> bool {
-    &*task.profile.kind == "http"
-}
 
 impl Api {
     /// Describes one call of each kind, so that a caller who accepts one risk knows of the others.
     pub(super) async fn repeated_effects(
         &self,
-        task: &TaskView,
+        id: &str,
         run: &JournalCopy,
     ) -> Result<Vec<String>, ApiError> {
         let own = if run.is_compensated() { run.repeated_work(false) } else { Vec::new() };
@@ -42,10 +34,7 @@ impl Api {
                  and cannot keep its idempotency key"
             )),
         }));
-        if run.is_compensated() && hides_started_step(task) {
-            effects.push(format!("the HTTP function {UNRECORDED_STEP}"));
-        }
-        effects.extend(self.effect_of_child(role::root_of(&task.id), run).await?);
+        effects.extend(self.effect_of_child(role::root_of(id), run).await?);
         Ok(effects)
     }
 
@@ -104,9 +93,6 @@ impl Api {
                         "would start again with new idempotency keys, and so repeat `{call}`, \
                          which may not have been undone"
                     ));
-                }
-                if hides_started_step(&task) && !child.is_covered {
-                    return describe(UNRECORDED_STEP);
                 }
                 unchecked.extend(journal.repeated_children(root, true).map(|mut it| {
                     it.is_covered |= child.is_covered;

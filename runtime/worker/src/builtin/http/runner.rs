@@ -33,7 +33,7 @@ impl Runner for HttpRunner {
         let (shared, stop) = (self.0.clone(), CancellationToken::new());
         let durable = assignment.journal.as_mut().map(std::mem::take).map(|journal| {
             let (sender, written) = mpsc::unbounded_channel();
-            (HttpFlow::new(journal, written), sender)
+            (HttpFlow::new(journal, assignment.accepts_held_entries, written), sender)
         });
         let (mut flow, written) = durable.unzip();
         let control = HttpControl { stop: Some(stop.clone().drop_guard()), written };

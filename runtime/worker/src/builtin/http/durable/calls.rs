@@ -25,23 +25,22 @@ const EXACT_DIGITS_MAX: usize = 15;
 pub(super) struct ListedCall {
     pub(super) name: Box<str>,
     pub(super) call: Call,
-    /// For a step that is not recorded yet: whether it has failed, and its result or error.
+    /// A step's input as the service has written it.
+    pub(super) input: Option<Box<RawValue>>,
+    /// For a step that the service has run: whether it has failed, and its result or error.
     pub(super) step_end: Option<(bool, Bytes)>,
     /// Applies if `step_end` is a failure.
     pub(super) retries: Option<StepRetries>,
 }
 
+#[derive(Default)]
 pub(super) struct Response {
+    /// The calls before the first invalid one.
     pub(super) calls: Vec<ListedCall>,
     /// Set if the function has returned.
     pub(super) result: Option<Bytes>,
-}
-
-pub(super) enum Invalid {
-    /// The service is not a durable function, or the response is too large.
-    Body(String),
-    /// The function has listed a call wrongly, which a deploy can repair.
-    Field(String),
+    /// Why the run diverges after `calls`. One of them can be a step that must still be recorded.
+    pub(super) refusal: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -53,32 +52,40 @@ struct Fields<'a> {
     mask: &'a SecretMask,
 }
 
-pub(super) fn parse(body: &[u8], mask: &SecretMask) -> Result<Response, Invalid> {
-    let expected = |wrong: &str| Invalid::Body(format!(r#"{wrong}; expected {{"calls":[…]}}"#));
+/// An error means that the service is not a durable function.
+pub(super) fn parse(body: &[u8], mask: &SecretMask) -> Result<Response, String> {
+    let expected = |wrong: &str| format!(r#"{wrong}; expected {{"calls":[…]}}"#);
     let unread: BTreeMap<_, _> = json::read(body)
         .map_err(|error| expected(&error.0.detail.replace("the request body", "it")))?;
     if !unread.contains_key("calls") {
         return Err(expected("it has no field `calls`"));
     }
-    let response = Fields { unread, mask }.response();
-    response.map_err(|wrong| Invalid::Field(wrong.trim_start_matches('.').to_owned()))
+    let mut response = Response::default();
+    if let Err(wrong) = (Fields { unread, mask }).read_into(&mut response) {
+        response.refusal = Some(format!("invalid 202 response: {}", wrong.trim_start_matches('.')));
+    }
+    Ok(response)
 }
 
 impl Fields<'_> {
-    fn response(mut self) -> Result<Response, String> {
-        let (mask, has_result) = (self.mask, self.unread.contains_key("result"));
+    fn read_into(mut self, response: &mut Response) -> Result<(), String> {
+        let (mask, mut names) = (self.mask, BTreeSet::new());
+        for (index, unread) in self.required::<Vec<_>>("calls")?.into_iter().enumerate() {
+            let mut fields = Fields { unread, mask };
+            let at_call = |wrong| format!(".calls[{index}]{wrong}");
+            response.refusal = fields.optional("refuse").map_err(at_call)?;
+            if response.refusal.is_some() {
+                return Ok(());
+            }
+            response.calls.push(fields.call(&mut names).map_err(at_call)?);
+        }
+        let has_result = self.unread.contains_key("result");
         let result = self.optional("result")?.map(|Value(it)| mask.all(it));
-        let calls: Vec<_> = self.required("calls")?;
         if let Some(field) = self.unread.keys().next() {
             return Err(format!(".{field:.100}: is not a field; use `calls` and `result`"));
         }
-        let mut names = BTreeSet::new();
-        let call = |(index, unread)| {
-            let call = Fields { unread, mask }.call(&mut names);
-            call.map_err(|wrong| format!(".calls[{index}]{wrong}"))
-        };
-        let calls = calls.into_iter().enumerate().map(call).collect::<Result<_, _>>()?;
-        Ok(Response { calls, result: has_result.then(|| result.unwrap_or_default()) })
+        response.result = has_result.then(|| result.unwrap_or_default());
+        Ok(())
     }
 
     /// `names` has the escaped names of the earlier calls.
@@ -101,6 +108,7 @@ impl Fields<'_> {
             names.extend([entry.into(), outcome.into()]);
         }
         let (listed_name, mut step_end, mut retries) = (name.clone(), None, None);
+        let input = self.unread.get("input").cloned();
         let any_input = matches!(kind, "step" | "call" | "start" | "undo" | "first")
             && self.optional::<bool>("any_input")?.unwrap_or(false);
         let compared = |task: ChildCall| ChildCall {
@@ -109,15 +117,16 @@ impl Fields<'_> {
         };
         let call = match kind {
             "step" => {
-                let (failed, value) =
-                    match (self.optional::<String>("error")?, self.optional("value")?) {
-                        (Some(_), Some(_)) => {
-                            return Err(".error: a step with a value has no error".into());
-                        }
-                        (Some(error), None) => (true, error.into()),
-                        (None, value) => (false, value.map(|Value(it)| it).unwrap_or_default()),
-                    };
-                step_end = Some((failed, self.mask.all(value)));
+                let has_value = self.unread.contains_key("value");
+                let end = match (self.optional::<String>("error")?, self.optional("value")?) {
+                    (Some(_), Some(_)) => {
+                        return Err(".error: a step with a value has no error".into());
+                    }
+                    (Some(error), None) => Some((true, error.into())),
+                    (None, Some(Value(value))) => Some((false, value)),
+                    (None, None) => has_value.then(|| (false, Bytes::new())),
+                };
+                step_end = end.map(|(failed, value)| (failed, self.mask.all(value)));
                 retries = self.retries()?;
                 Call::Step { input: self.input(&name, any_input)?, name }
             }
@@ -158,7 +167,7 @@ impl Fields<'_> {
         };
         match self.unread.keys().next() {
             Some(field) => Err(format!(".{field:.100}: is not a field of `{kind}`")),
-            None => Ok(ListedCall { name: listed_name, call, step_end, retries }),
+            None => Ok(ListedCall { name: listed_name, call, input, step_end, retries }),
         }
     }
 
@@ -192,7 +201,7 @@ impl Fields<'_> {
                 Ok(StepInput::new(Fingerprint::of_parts(parts), Fingerprint::NONE))
             }
             None => Err(format!(
-                r#".input: is required; list all data that the step uses, or null, as in {{"step":"{name:.100}","input":{{"id":7}},"value":…}}"#
+                r#".input: is required; list all data that the step uses, or null, as in {{"step":"{name:.100}","input":{{"id":7}}}}"#
             )),
         }
     }

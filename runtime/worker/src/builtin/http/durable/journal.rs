@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dtask_core::spec::durable::{
-    EntryKind, EntryState, JournalEntry, child_failure, step_of_timer,
+    EntryKind, EntryState, JournalEntry, StartedStep, child_failure, step_of_timer,
 };
 use dtask_core::spec::role::root_of;
 use serde::Serialize;
@@ -37,7 +37,8 @@ enum Value {
 /// A reset child is left out, so that the service starts it again.
 pub(super) fn outcomes(journal: &Journal, task_id: &str) -> BTreeMap<String, Outcome> {
     let calls = journal.values().filter(|it| {
-        !it.name.contains('/') && !names::holds_name(it) && it.state != EntryState::Reset
+        let is_call = !it.name.contains('/') && !it.is_guard() && !names::holds_name(it);
+        is_call && it.state != EntryState::Reset
     });
     let outcome = |entry: &JournalEntry| match (entry.kind, entry.state) {
         (EntryKind::Map, _) => map(journal, entry),
@@ -54,9 +55,11 @@ pub(super) fn outcomes(journal: &Journal, task_id: &str) -> BTreeMap<String, Out
         }
     };
     let calls = calls.map(|it| (&*it.name, outcome(it).unwrap_or_else(|| only("pending"))));
-    // The service must not run a step before its next try is due.
-    let delayed = journal.values().filter(|it| it.is_wait()).filter_map(retried_step);
-    let all = calls.chain(delayed.map(|step| (step, only("pending"))));
+    // A started step is pending until it has an entry, so that changed code can see how far the run
+    // has come. Steps of release 0.4.0 have only their timers.
+    let started = journal.values().find_map(StartedStep::of_entry);
+    let open = journal.values().filter_map(retried_step).chain(started.iter().map(|it| &*it.name));
+    let all = open.map(|step| (step, only("pending"))).chain(calls);
     all.map(|(name, outcome)| (names::of_call(journal, name), outcome)).collect()
 }
 

@@ -1,5 +1,8 @@
 //! Durable `http` tasks (docs/guides/handlers.md). Each request carries the journal, and a 202
 //! response lists the calls that the service has made. [`Replay`] decides them as for any function.
+//!
+//! A service *announces* a new step by listing it without an outcome, and runs it only when the
+//! next request names it. The worker has then compared all calls and recorded the step's start.
 
 mod calls;
 pub(super) mod fuzzing;
@@ -14,6 +17,7 @@ use bytes::Bytes;
 use dtask_client::api::http::HttpPayload;
 use dtask_client::cause::cause;
 use dtask_core::frame::Assignment;
+use dtask_core::id::RunNumber;
 use dtask_core::spec::durable::{JournalChanges, JournalEntry, WriteResult};
 use dtask_core::worker::HandlerExit;
 use dtask_core::worker::durable::{Answer, Call, Replay};
@@ -28,18 +32,51 @@ use super::with_upstreams;
 use crate::AttemptLog;
 use crate::builtin::durable::yielded;
 use crate::builtin::secrets::SecretMask;
-use calls::{Invalid, ListedCall, Response};
+use calls::{ListedCall, Response};
 
 type Journal = BTreeMap<Box<str>, JournalEntry>;
 
 /// The limit for a 202 response, which repeats the payloads of all maps.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
+/// The advice in a divergence that does not apply to a service, and its replacement.
+const GUARD_ADVICE: (&str, &str) =
+    ("guard the change with `changed`", "choose the branch by the names in `journal`");
+
 /// One attempt of a durable `http` task.
 pub(super) struct HttpFlow {
     /// The assignment's journal, with this attempt's committed writes.
     journal: Journal,
+    accepts_held_entries: bool,
+    /// The step that the next request lets the service run.
+    named: Option<NamedStep>,
     written: mpsc::UnboundedReceiver<WriteResult>,
+}
+
+struct NamedStep {
+    name: Box<str>,
+    input: Option<Box<RawValue>>,
+    /// The run number in its idempotency key, if that differs from the journal's.
+    key_run: Option<RunNumber>,
+    /// Whether the previous request has named it too, and the service has not run it.
+    is_repeated: bool,
+}
+
+#[derive(Serialize)]
+struct RequestStep<'a> {
+    name: &'a str,
+    input: Option<&'a RawValue>,
+    key: String,
+}
+
+/// The replay of one response.
+struct Pass {
+    replay: Replay,
+    last: Option<LastWrite>,
+}
+
+struct LastWrite {
+    should_yield: bool,
 }
 
 /// The fields of a payload as the task gives them, without defaults or conversion to text.
@@ -55,6 +92,8 @@ struct RequestBody<'a> {
     run: String,
     body: Option<&'a RawValue>,
     journal: BTreeMap<String, journal::Outcome>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<RequestStep<'a>>,
     /// Also gives the request of each try its own `Idempotency-Key`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     retries: BTreeMap<String, u32>,
@@ -63,9 +102,11 @@ struct RequestBody<'a> {
 impl HttpFlow {
     pub(super) fn new(
         journal: Vec<JournalEntry>,
+        accepts_held_entries: bool,
         written: mpsc::UnboundedReceiver<WriteResult>,
     ) -> Self {
-        Self { journal: journal.into_iter().map(|it| (it.name.clone(), it)).collect(), written }
+        let journal = journal.into_iter().map(|it| (it.name.clone(), it)).collect();
+        Self { journal, accepts_held_entries, named: None, written }
     }
 
     /// Turns the task's request into the next one of the exchange. An error is permanent.
@@ -85,8 +126,16 @@ impl HttpFlow {
         }
         let Assignment { task_id, scheduled_for, .. } = assignment;
         let run = assignment.key_run.unwrap_or(assignment.run);
+        let key_of = |run: RunNumber| format!("{task_id}:{run}@{}", scheduled_for.as_micros());
+        let step = self.named.as_ref().map(|it| RequestStep {
+            name: &it.name,
+            input: it.input.as_deref(),
+            // Services for release 0.4.0 append the name to `run`, and get the same key.
+            key: format!("{}:{}", key_of(it.key_run.unwrap_or(run)), it.name),
+        });
         let body = RequestBody {
-            run: format!("{task_id}:{run}@{}", scheduled_for.as_micros()),
+            run: key_of(run),
+            step,
             body: given.body,
             journal: journal::outcomes(&self.journal, task_id),
             retries: journal::retries(&self.journal),
@@ -120,77 +169,122 @@ impl HttpFlow {
         }
         let calls = match body.len() {
             ..=RESPONSE_BYTES_MAX => calls::parse(&body, mask),
-            _ => Err(Invalid::Body(format!(
-                "it exceeds {RESPONSE_BYTES_MAX} bytes; pass references to large data"
-            ))),
-        };
-        match calls {
-            Ok(calls) => self.replay(calls, mask, log).await,
-            Err(Invalid::Field(wrong)) => Some(refused(format!("invalid 202 response: {wrong}"))),
-            Err(Invalid::Body(wrong)) => {
-                Some(HandlerExit::failure(format!("invalid 202 response: {wrong}"), false))
+            _ => {
+                Err(format!("it exceeds {RESPONSE_BYTES_MAX} bytes; pass references to large data"))
             }
-        }
+        };
+        let mut exit = match calls {
+            Ok(calls) => self.replay(calls, mask, log).await?,
+            Err(wrong) => HandlerExit::failure(format!("invalid 202 response: {wrong}"), false),
+        };
+        exit.error = exit.error.replace(GUARD_ADVICE.0, GUARD_ADVICE.1).into();
+        Some(exit)
     }
 
     async fn replay(
         &mut self,
-        Response { calls, mut result }: Response,
+        Response { calls, result, mut refusal }: Response,
         mask: &SecretMask,
         log: &AttemptLog,
     ) -> Option<HandlerExit> {
-        let mut replay = Replay::new(self.journal.values().cloned().collect(), false);
-        let (mut has_written, mut should_yield) = (false, false);
-        let last_step = calls.iter().rposition(|it| it.step_end.is_some()).unwrap_or(0);
+        let entries = self.journal.values().cloned().collect();
+        let mut pass = Pass { replay: Replay::new(entries, self.accepts_held_entries), last: None };
+        let (mut named, count) = (self.named.take(), calls.len());
         for (index, listed) in calls.into_iter().enumerate() {
-            let ListedCall { name, call, step_end, retries } = listed;
-            let entries = names::missing(&self.journal, &name, &call);
-            let mut answer = replay.call(call);
-            if let (Answer::RunStep(_), Some((failed, value))) = (&answer, step_end) {
-                let mut retry = None;
-                if let Some(policy) = retries.filter(|_| failed) {
-                    let error = String::from_utf8_lossy(&value);
-                    let line = format!("[dtask: a try of the step `{name}` failed: {error}]\n");
-                    log.write(mask.all(line.into())).await;
-                    retry = replay.next_try(policy, None);
-                }
-                answer = replay.call(retry.unwrap_or(Call::EndStep { failed, value }));
+            let ListedCall { name, call, input, step_end, retries } = listed;
+            let names = names::missing(&self.journal, &name, &call);
+            // Any other write would displace the started step whose result is held.
+            if !names.is_empty()
+                && let Some(exit) = self.flush(&mut pass, log).await
+            {
+                return Some(exit);
             }
-            if matches!(answer, Answer::Write(_)) && !entries.is_empty() {
-                let changes = JournalChanges { entries, ..JournalChanges::default() };
+            let mut answer = pass.replay.call(call);
+            let mut is_repeated = false;
+            if let Answer::RunStep(_) = answer {
+                let is_last = index + 1 == count && result.is_none();
+                let has_input = |it: &NamedStep| {
+                    it.input.as_deref().map(RawValue::get) == input.as_deref().map(RawValue::get)
+                };
+                let call = match (named.take().filter(|it| it.name == name), step_end) {
+                    (Some(_), Some((false, value))) => Some(Call::HoldResult(value)),
+                    (Some(_), Some((true, value))) => {
+                        let mut retry = None;
+                        if let Some(policy) = retries {
+                            let error = String::from_utf8_lossy(&value);
+                            let line =
+                                format!("[dtask: a try of the step `{name}` failed: {error}]\n");
+                            log.write(mask.all(line.into())).await;
+                            retry = pass.replay.next_try(policy, None);
+                        }
+                        Some(retry.unwrap_or(Call::EndStep { failed: true, value }))
+                    }
+                    (None, Some(_)) => Some(Call::Refuse(not_announced(&name))),
+                    // An input can change once, if it has a value in which a secret was masked.
+                    (Some(it), None) if it.is_repeated || has_input(&it) => {
+                        Some(Call::Refuse(not_run(&name)))
+                    }
+                    (_, None) if !is_last => Some(Call::Refuse(not_announced(&name))),
+                    (earlier, None) => {
+                        is_repeated = earlier.is_some();
+                        refusal.take().map(Call::Refuse)
+                    }
+                };
+                answer = call.map_or(answer, |call| pass.replay.call(call));
+            }
+            let is_new = matches!(answer, Answer::Write(_) | Answer::RunStep(_));
+            if is_new && !names.is_empty() {
+                let changes = JournalChanges { entries: names, ..JournalChanges::default() };
                 if let Err(error) = self.write(changes, log).await {
-                    answer = replay.written(Err(error));
+                    answer = pass.replay.written(Err(error));
                 }
             }
-            while let Answer::Write(changes) = answer {
-                let mut result = self.write(changes, log).await;
-                if let Ok(committed) = &mut result {
-                    (has_written, should_yield) = (true, committed.should_yield);
-                    // The service has already run the later steps, so they must be recorded first.
-                    committed.should_yield &= index >= last_step;
-                }
-                answer = replay.written(result);
+            answer = self.settle(&mut pass, answer, log).await;
+            // The step is announced, or its next try is already due.
+            if let Answer::RunStep(_) = answer
+                && let Some(start) = pass.replay.record_start()
+            {
+                answer = self.settle(&mut pass, Answer::Write(start), log).await;
             }
             if let Answer::Halt(exit) = answer {
                 return Some(*exit);
+            } else if let Answer::RunStep(_) = answer {
+                let key_run = pass.replay.kept_key_run();
+                self.named = Some(NamedStep { name, input, key_run, is_repeated });
+                return None;
             }
-            if let Answer::RunStep(_) = answer {
-                // The step's next try is already due, and needs another request.
-                result = None;
-                break;
-            }
+        }
+        if let Some(exit) = self.flush(&mut pass, log).await.or(refusal.map(refused)) {
+            return Some(exit);
         }
         if let Some(result) = result {
-            return Some(replay.finish(HandlerExit::success(result)));
+            return Some(pass.replay.finish(HandlerExit::success(result)));
         }
-        if has_written {
-            // The service may run a step in any request.
+        if let Some(LastWrite { should_yield }) = pass.last {
             return should_yield.then(yielded);
         }
-        let exit = replay.finish(HandlerExit::success(Bytes::new()));
+        let exit = pass.replay.finish(HandlerExit::success(Bytes::new()));
         let stuck = "the 202 response has no new call and no pending wait, so the next request \
                      would be the same; add a `result` when the function has finished";
         Some(if exit.succeeded { HandlerExit::failure(stuck, false) } else { exit })
+    }
+
+    /// Writes a held result. Returns how the attempt ends if that is refused.
+    async fn flush(&mut self, pass: &mut Pass, log: &AttemptLog) -> Option<HandlerExit> {
+        let held = Answer::Write(pass.replay.flush()?);
+        let Answer::Halt(exit) = self.settle(pass, held, log).await else { return None };
+        Some(*exit)
+    }
+
+    /// Makes the writes that `answer` asks for, and returns the answer that follows them.
+    async fn settle(&mut self, pass: &mut Pass, mut answer: Answer, log: &AttemptLog) -> Answer {
+        while let Answer::Write(changes) = answer {
+            let result = self.write(changes, log).await;
+            let should_yield = result.as_ref().is_ok_and(|it| it.should_yield);
+            pass.last = Some(LastWrite { should_yield });
+            answer = pass.replay.written(result);
+        }
+        answer
     }
 
     async fn write(&mut self, changes: JournalChanges, log: &AttemptLog) -> WriteResult {
@@ -209,6 +303,18 @@ impl HttpFlow {
         );
         Ok(committed)
     }
+}
+
+fn not_announced(name: &str) -> String {
+    format!(
+        r#"the service has run or passed the step `{name:.100}` before a request named it; end the response with {{"step":"{name:.100}","input":…}}, without `value` or `error`, and run the step when the request's `step` has that name and input"#
+    )
+}
+
+fn not_run(name: &str) -> String {
+    format!(
+        "the request named the step `{name:.100}`, but the response has no outcome for it; run the step and list it with `error` or `value`, even if that is null; with `any_input`, compare only its name"
+    )
 }
 
 fn refused(reason: String) -> HandlerExit {

@@ -4,7 +4,7 @@ use dtask_core::spec::durable::{Committed, EntryKind, EntryState, JournalEntry, 
 use dtask_core::worker::HandlerExit;
 use serde_json::{Value, json};
 
-use super::calls::{self, Invalid};
+use super::calls;
 use super::fuzzing::commit_calls;
 use crate::builtin::secrets::SecretMask;
 
@@ -13,7 +13,7 @@ fn finish(journal: &mut Vec<JournalEntry>, calls: Value, secret: &str) -> Handle
     let body = json!({"calls": calls, "result": null}).to_string();
     let mask = SecretMask::new(&[secret.to_owned()], &[]);
     let committed = commit_calls(body.as_bytes(), journal.clone(), &mask, &mut |changes| {
-        journal.extend(changes.entries);
+        journal.extend(changes.entries.into_iter().filter(|it| !it.is_guard()));
         Ok(Committed::default())
     });
     committed.expect("the response is valid").0.expect("the attempt ends")
@@ -38,6 +38,18 @@ fn any_difference_in_an_input_diverges_and_writes_nothing() {
         assert!(error.map_or(exit.succeeded, |it| exit.error.contains(it)), "{exit:?}");
         assert_eq!(journal.len(), 1);
     }
+}
+
+#[test]
+fn result_and_the_start_of_the_next_step_share_a_write() {
+    let steps = ["a", "b", "c/d"].map(|name| json!({"step": name, "input": null, "value": 1}));
+    let (body, mut writes) = (json!({"calls": steps, "result": null}).to_string(), Vec::new());
+    commit_calls(body.as_bytes(), Vec::new(), &SecretMask::default(), &mut |changes| {
+        writes.push(Vec::from_iter(changes.entries.iter().map(|it| &*it.name)).join(" "));
+        Ok(Committed::default())
+    })
+    .expect("the response is valid");
+    assert_eq!(writes, ["#started", "a #started", "b", "c%2Fd#name", "#started", "c%2Fd"]);
 }
 
 #[test]
@@ -75,6 +87,7 @@ fn wrong_field_is_refused_with_its_path() {
         (listed(json!([{"call": "a", "task": {"typ": "t"}}])), "calls[0].task.typ: unknown field"),
     ] {
         let parsed = calls::parse(body.to_string().as_bytes(), &SecretMask::default());
-        assert!(matches!(parsed, Err(Invalid::Field(it)) if it.contains(error)), "{body}");
+        let refusal = parsed.ok().and_then(|it| it.refusal);
+        assert!(refusal.is_some_and(|it| it.contains(error)), "{body}");
     }
 }
