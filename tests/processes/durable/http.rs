@@ -240,7 +240,9 @@ fn pause_drain_and_near_timeout_record_the_running_step_and_start_no_other() -> 
             scripts.0.restart_worker(1)?;
         }
         let Request { attempt, body, .. } = requests.recv_timeout(PATIENCE)?;
-        let journal = json!({"a": {"state": "succeeded", "value": null}});
+        // One write has the result of `a` and the start of `b`, but no request has named `b`.
+        let journal =
+            json!({"a": {"state": "succeeded", "value": null}, "b": {"state": "pending"}});
         ensure!(attempt == "2" && body["journal"] == journal, "{id}: {body}");
         scripts.until(id, "succeeded")?;
         ensure!(requests.try_iter().count() == 1);
