@@ -316,7 +316,7 @@ fn unusable_202_fails_without_a_retry_and_a_wrong_call_diverges() -> Result<()> 
 fn step_that_lost_its_reply_is_not_replaced_by_another_name_or_input() -> Result<()> {
     let service = Service::start()?;
     let lost = accepted(&[json!({"step": "pay", "input": 1, "value": LOST})]);
-    let advice = "the started step `pay`; deploy the earlier code again, or choose the branch";
+    let advice = "the started step `pay`; deploy the earlier code again";
     for (id, name, input, error) in
         [("name", "pay2", 1, advice), ("input", "pay", 2, "another input")]
     {

@@ -1,6 +1,11 @@
 //! Tests that a plain retry is refused if it may repeat an effect, and that each way out works.
 
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+
 use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
 
 use crate::durable::script_cluster::Scripts;
 
@@ -101,4 +106,46 @@ fn work_that_no_compensation_covers_is_repeated_only_on_request() -> Result<()> 
         }
     }
     cases.iter().try_for_each(|(id, ..)| scripts.until(id, "succeeded"))
+}
+
+/// An HTTP function that makes the call in its body, and then fails every request.
+fn call_and_fail(stream: TcpStream) -> Result<()> {
+    let mut reader = BufReader::new(stream);
+    let lines = reader.by_ref().lines().skip(1).map_while(Result::ok);
+    let header = |line: String| line.split_once(": ").map(|(k, v)| (k.to_owned(), v.to_owned()));
+    let headers = BTreeMap::from_iter(lines.map_while(header));
+    let mut body = vec![0; headers["content-length"].parse()?];
+    reader.read_exact(&mut body)?;
+    let request: Value = serde_json::from_slice(&body)?;
+    let is_first = request["journal"] == json!({}) && !request["body"].is_null();
+    let (status, calls) = (if is_first { 202 } else { 500 }, json!({"calls": [request["body"]]}));
+    Ok(write!(reader.get_mut(), "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{calls}")?)
+}
+
+#[test]
+fn http_function_without_a_recorded_start_gets_new_keys_only_on_request() -> Result<()> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let url = format!("http://{}", listener.local_addr()?);
+    std::thread::spawn(move || listener.incoming().try_for_each(|it| call_and_fail(it?)));
+    let scripts = Scripts::start_with(2, &format!("--allow-http {url}"))?;
+    let undo = json!({"undo": "u", "task": {"type": "exec", "payload": {"argv": ["true"]}}});
+    let child = json!({"type": "http", "durable": true, "max_retries": 0, "payload": {"url": url}});
+    let call = json!({"call": "c", "task": child});
+    let cases = [("saga", undo), ("parent", call)];
+    for (id, body) in &cases {
+        let payload = json!({"url": url, "body": body});
+        scripts
+            .cli(&format!("submit http --durable --id {id} --max-retries 0 --payload {payload}"))?;
+    }
+    cases.iter().try_for_each(|(id, _)| scripts.until(id, "failed"))?;
+    retry_after_refusal(&scripts, "saga", &["its last request"], FROM_FAILED)?;
+    retry_after_refusal(&scripts, "parent", &["the child `c`", "its last request"], FROM_FAILED)?;
+    let payload = json!({"url": url});
+    let options = "--durable --cron @yearly --max-retries 0";
+    scripts.cli(&format!("submit http --id edited {options} --payload {payload}"))?;
+    scripts.cli("task trigger edited")?;
+    ensure!(scripts.cli("task wait edited --run 1").is_err(), "the run has not failed");
+    scripts
+        .cli(&format!("task update edited --payload {}", json!({"url": format!("{url}/v2")})))?;
+    retry_after_refusal(&scripts, "edited", &["before the task was changed"], FROM_FAILED)
 }

@@ -88,6 +88,7 @@ pub struct JournalCopy {
     /// The rows so far end in the middle of those that the run has copied.
     is_copying: bool,
     is_restored: bool,
+    shows_starts: bool,
     has_written_since_restore: bool,
     repeats_all: bool,
     coverage: Coverage,
@@ -157,11 +158,17 @@ impl JournalCopy {
         self.payload_hash.is_some()
     }
 
+    /// Whether any of the rows so far is the start of a step.
+    pub const fn shows_starts(&self) -> bool {
+        self.shows_starts
+    }
+
     pub fn add(&mut self, row: &JournalChange) {
         self.position += 1;
         let is_entry = row.action.state().is_some();
         self.is_copying = row.action != JournalAction::Copied
             && if self.position == 1 { is_entry && row.token.is_none() } else { self.is_copying };
+        self.shows_starts |= row.action == JournalAction::Started;
         self.is_restored |= row.action == JournalAction::Restored;
         self.has_written_since_restore |= self.is_restored && is_entry && row.token.is_some();
         self.note_inputs(row);

@@ -12,12 +12,19 @@ use crate::service::Api;
 use crate::service::reads::one::optional;
 
 const CHILDREN_PER_QUERY: usize = 1_000;
+const UNRECORDED_STEP: &str = "may have run a step in its last request, and that step would get a \
+                               new idempotency key";
+
+/// Whether a run may be that of an HTTP function of 0.4.0, which recorded no start of a step.
+pub(super) fn hides_started_step(task: &TaskView, run: &JournalCopy) -> bool {
+    &*task.profile.kind == "http" && !run.shows_starts()
+}
 
 impl Api {
     /// Describes one call of each kind, so that a caller who accepts one risk knows of the others.
     pub(super) async fn repeated_effects(
         &self,
-        id: &str,
+        task: &TaskView,
         run: &JournalCopy,
     ) -> Result<Vec<String>, ApiError> {
         let own = if run.is_compensated() { run.repeated_work(false) } else { Vec::new() };
@@ -34,7 +41,10 @@ impl Api {
                  and cannot keep its idempotency key"
             )),
         }));
-        effects.extend(self.effect_of_child(role::root_of(id), run).await?);
+        if run.is_compensated() && hides_started_step(task, run) {
+            effects.push(format!("the HTTP function {UNRECORDED_STEP}"));
+        }
+        effects.extend(self.effect_of_child(role::root_of(&task.id), run).await?);
         Ok(effects)
     }
 
@@ -93,6 +103,9 @@ impl Api {
                         "would start again with new idempotency keys, and so repeat `{call}`, \
                          which may not have been undone"
                     ));
+                }
+                if hides_started_step(&task, &journal) && !child.is_covered {
+                    return describe(UNRECORDED_STEP);
                 }
                 unchecked.extend(journal.repeated_children(root, true).map(|mut it| {
                     it.is_covered |= child.is_covered;

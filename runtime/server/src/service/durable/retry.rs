@@ -13,6 +13,7 @@ use dtask_core::state::{
 use dtask_history::read::RunQuery;
 
 use super::journal_copy::{ALL_STEPS, FROM_FAILED, PAGE_ROWS, incomplete};
+use super::repeated_work::hides_started_step;
 use crate::service::reads::one::optional;
 use crate::service::{Api, NotServed};
 
@@ -46,7 +47,7 @@ impl Api {
             return Err(incomplete(run, "is older than its retention"));
         }
         let mut effects = match asked {
-            Repeat::Failed => self.repeated_effects(&task.id, &copy).await?,
+            Repeat::Failed => self.repeated_effects(task, &copy).await?,
             Repeat::From(_) | Repeat::All => Vec::new(),
         };
         let is_latest = run.0 == task.runs_count;
@@ -65,7 +66,9 @@ impl Api {
             task.edited_at.zip(view.started_at).is_some_and(|(edit, start)| edit > start);
         let may_have_changed = has_new_payload
             || asked == Repeat::Failed && is_edited && !has_own_payload && !copy.knows_payload();
-        if may_have_changed && asked == Repeat::Failed && copy.has_open_key() {
+        let has_open_key =
+            copy.has_open_key() || !is_compensated && hides_started_step(task, &copy);
+        if may_have_changed && asked == Repeat::Failed && has_open_key {
             effects.push("a step may have had its effect before the task was changed".into());
             return Err(other_payload(effects.join("; ")));
         }

@@ -39,10 +39,6 @@ type Journal = BTreeMap<Box<str>, JournalEntry>;
 /// The limit for a 202 response, which repeats the payloads of all maps.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// The advice in a divergence that does not apply to a service, and its replacement.
-const GUARD_ADVICE: (&str, &str) =
-    ("guard the change with `changed`", "choose the branch by the names in `journal`");
-
 /// One attempt of a durable `http` task.
 pub(super) struct HttpFlow {
     /// The assignment's journal, with this attempt's committed writes.
@@ -173,12 +169,12 @@ impl HttpFlow {
                 Err(format!("it exceeds {RESPONSE_BYTES_MAX} bytes; pass references to large data"))
             }
         };
-        let mut exit = match calls {
-            Ok(calls) => self.replay(calls, mask, log).await?,
-            Err(wrong) => HandlerExit::failure(format!("invalid 202 response: {wrong}"), false),
-        };
-        exit.error = exit.error.replace(GUARD_ADVICE.0, GUARD_ADVICE.1).into();
-        Some(exit)
+        match calls {
+            Ok(calls) => self.replay(calls, mask, log).await,
+            Err(wrong) => {
+                Some(HandlerExit::failure(format!("invalid 202 response: {wrong}"), false))
+            }
+        }
     }
 
     async fn replay(
