@@ -362,7 +362,9 @@ def test_retry_runs_only_the_last_failures_and_the_cancelled_children(
         job.result(30)
     ran.clear()
     broken.clear()
-    client.retry(job.id)
+    with pytest.raises(dtask.Invalid, match="the child `all/1`"):
+        client.retry(job.id)
+    client.retry(job.id, from_step="/failed")
     scheduler.skip("2h")
     assert (client.result(job.id, 30), ran) == (["a", "b", "c", "late"], ["b", "late"])
 

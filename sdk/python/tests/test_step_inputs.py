@@ -462,7 +462,7 @@ def test_edit_inside_the_function_never_diverges(edited: Callable[..., Any]) -> 
 def test_new_argument_or_timestamp_diverges_until_any_input(before: Callable[[], tuple[int, ...]]) -> None:
     (run := Run(in_for(lambda flow, *_: flow.step("pay", pay, *before())))).attempt()
     run.deploy(in_for(lambda flow, *_: flow.step("pay", pay, time.time_ns())))
-    assert "flow.now(), or use flow.options(any_input=True)" in run.divergence()
+    assert "use flow.options(any_input=True)" in run.divergence()
     run.deploy(in_for(lambda flow, *_: flow.options(any_input=True).step("pay", pay, time.time_ns())))
     run.result()
 
