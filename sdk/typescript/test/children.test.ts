@@ -162,7 +162,8 @@ test('a retry reuses the journal, and from runs a call and those after it again'
   });
   await assert.rejects(job.result(), TaskFailed);
   isBroken = false;
-  await client.retry(job.id);
+  await assert.rejects(client.retry(job.id), /the child `double`/);
+  await client.retry(job.id, { from: '/failed' });
   assert.equal(await client.result(job.id), 2);
   await client.retry(job.id, { from: 'b' });
   await client.result(job.id);
