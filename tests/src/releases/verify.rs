@@ -347,7 +347,9 @@ fn compare(path: &str, old: &Value, new: &Value) -> Result<()> {
         return Ok(());
     };
     // `wait` is a diagnosis for people that depends on the time and on connected workers.
-    let mut stored = fields.iter().filter(|(name, _)| *name != "wait");
+    // `retry_warnings` was never stored, and only the response to a retry had any.
+    let mut stored =
+        fields.iter().filter(|(name, _)| !["wait", "retry_warnings"].contains(&name.as_str()));
     stored.try_for_each(|(name, old)| compare(&format!("{path} {name}"), old, &new[name]))
 }
 
