@@ -77,9 +77,10 @@ function checked(type: protobuf.Type, message: Fields): Fields {
 function single({ name, type, resolvedType }: protobuf.Field, value: unknown): unknown {
   if (resolvedType instanceof protobuf.Type) return checked(resolvedType, value as Fields);
   if (resolvedType) {
-    const number = resolvedType.values[String(value).replaceAll('-', '_')];
+    const { values } = resolvedType;
+    const number = values[String(value)] ?? values[String(value).replaceAll('-', '_')];
     if (typeof number === 'number') return number;
-    const words = Object.keys(resolvedType.values).slice(1).join(', ');
+    const words = Object.keys(values).slice(1).join(', ');
     throw new RangeError(`invalid value ${value}; expected one of ${words}`);
   }
   if (type === 'string') {
@@ -95,7 +96,7 @@ function single({ name, type, resolvedType }: protobuf.Field, value: unknown): u
   if (!Number.isSafeInteger(value)) {
     throw new RangeError(`${optionOf(name)}: ${value} is not an integer below 2^53`);
   }
-  const [min, max] = RANGES[type] ?? [-Infinity, Infinity];
+  const { min, max } = RANGES[type] ?? { min: -Infinity, max: Infinity };
   if ((value as number) >= min && (value as number) <= max) return value;
   throw new RangeError(
     `${optionOf(name)}: ${value} is ${(value as number) < min ? 'too small' : 'too large'}`,
@@ -103,11 +104,11 @@ function single({ name, type, resolvedType }: protobuf.Field, value: unknown): u
 }
 
 /** The encoder would wrap an integer that is outside the range of its type. */
-const RANGES: Record<string, [min: number, max: number]> = {
-  int32: [-(2 ** 31), 2 ** 31 - 1],
-  sint32: [-(2 ** 31), 2 ** 31 - 1],
-  uint32: [0, 2 ** 32 - 1],
-  uint64: [0, Infinity],
+const RANGES: Record<string, { min: number; max: number }> = {
+  int32: { min: -(2 ** 31), max: 2 ** 31 - 1 },
+  sint32: { min: -(2 ** 31), max: 2 ** 31 - 1 },
+  uint32: { min: 0, max: 2 ** 32 - 1 },
+  uint64: { min: 0, max: Infinity },
 };
 
 /** The name by which a program knows a field, such as `retries` for `maxRetries`. */

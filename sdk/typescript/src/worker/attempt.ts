@@ -38,6 +38,8 @@ export class Attempt {
   mayCleanUp = true;
   /** Set by a kill, because a handler that ignores exit statuses may then save partial output. */
   ignoresSaves = false;
+  /** Whether `signal` exists and is aborted. This is much cheaper to read than `signal.aborted`. */
+  isAborted = false;
   readonly #timeoutAt: number;
   /** Without `halt`, the handler has ended by itself, and only the work that it has left is stopped. */
   #stop: { halt?: Halt; killAt: number } | undefined;
@@ -69,6 +71,7 @@ export class Attempt {
   get signal(): AbortSignal {
     if (!this.#abort) {
       this.#abort = new AbortController();
+      this.isAborted = this.halt !== undefined;
       if (this.halt) this.#abort.abort(new Stopped(SAID[this.halt]));
     }
     return this.#abort.signal;
@@ -77,6 +80,7 @@ export class Attempt {
   /** Aborts the signal, without a deadline for the handler. Its listeners run as code of this attempt. */
   abort(reason: Stopped['reason']): void {
     if (this.signal.aborted) return;
+    this.isAborted = true;
     const stopped = new Stopped(reason);
     // Turning the stack into text releases the functions on it, which can keep a stranded handler reachable.
     void stopped.stack;
@@ -175,8 +179,8 @@ export class Attempt {
       // The cluster's limit is in bytes. The decoder drops a character that is cut.
       error: text && new StringDecoder().write(Buffer.from(text.slice(0, ERROR_MAX)).subarray(0, ERROR_MAX)),
       errorClass,
-      ...(outcome === 'failed' &&
-        retryAfter !== undefined && { retryAfterMs: retryAfter, retryExactly: true }),
+      retryAfterMs: outcome === 'failed' ? retryAfter : undefined,
+      retryExactly: (outcome === 'failed' && retryAfter !== undefined) || undefined,
       progress: this.notes.progress,
       againAfterMs: outcome === 'interrupted' ? againAfter : undefined,
       awaits: outcome === 'interrupted' ? awaits : undefined,

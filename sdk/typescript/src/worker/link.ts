@@ -78,7 +78,7 @@ export class Link {
 
   send(frame: Draft<WorkerToLeader>): void {
     if (!this.#stream) return;
-    const encoded = WorkerService.session.ask.encode({ ...frame, session: this.#session });
+    const encoded = WorkerService.session.ask.encode({ session: this.#session, ...frame });
     this.#uplink.count(encoded.length);
     this.#stream.write(encoded);
   }

@@ -27,8 +27,8 @@ export class Scope implements Owner {
   failure: Error | undefined;
   exit: Error | undefined;
   awaitedTasks = 0;
-  readonly leftovers = new Leftovers();
   rivals: Rivals | undefined;
+  #leftovers: Leftovers | undefined;
   #children: Children | undefined;
   /** The unsettled promises of `hold`. The references are weak, so that one that can never settle is found. */
   #held: Set<WeakRef<Promise<unknown>>> | undefined;
@@ -55,6 +55,10 @@ export class Scope implements Owner {
     attempt.scope = this;
   }
 
+  get leftovers(): Leftovers {
+    return (this.#leftovers ??= new Leftovers());
+  }
+
   get children(): Children {
     return (this.#children ??= new Children({
       isStopping: () => this.#isStoppingWork || Boolean(this.attempt.halt || this.failure),
@@ -74,14 +78,14 @@ export class Scope implements Owner {
 
   /** Counts the scope as busy until `work` settles, even if nothing awaits it any more. Returns `work`. */
   hold<Result>(work: Promise<Result>): Promise<Result> {
-    this.#hold(new WeakRef(work));
+    this.#hold(new WeakRef(work), work);
     return work;
   }
 
-  #hold(held: WeakRef<Promise<unknown>>): WeakRef<Promise<unknown>> {
+  #hold(held: WeakRef<Promise<unknown>>, work = held.deref()): WeakRef<Promise<unknown>> {
     const release = () => this.#release(held);
     (this.#held ??= new Set()).add(held);
-    held.deref()?.then(release, release);
+    work?.then(release, release);
     return held;
   }
 

@@ -246,9 +246,9 @@ export class Worker {
 
   #open(assignments: AttemptAssignment[]): void {
     // The leader's lease of a new attempt begins after it answered the newest answered heartbeat.
-    const arrival = { now: now(), leaseFrom: this.#link.answered, namedFrom: this.#seq + 1 };
+    const [time, leaseFrom, namedFrom] = [now(), this.#link.answered, this.#seq + 1];
     const attempts = assignments
-      .map((it) => this.#attempts.open(it, { ...arrival, refusal: this.#refusalOf(it) }))
+      .map((it) => this.#attempts.open(it, { now: time, leaseFrom, namedFrom, refusal: this.#refusalOf(it) }))
       .filter((it) => it !== undefined);
     if (attempts.length === 0) return;
     // The watchdog knows of the lease before a function can block this process.
@@ -298,8 +298,8 @@ export class Worker {
       attempt.abort('unhandled error');
       await scope.stopWork(() => attempt.due(this.#attempts.fence));
     }
-    this.#sendOutput(attempt);
     if (attempt.output.isFollowed) {
+      this.#sendOutput(attempt);
       this.#link.send({ output: { token: attempt.token, offset: attempt.output.written, end: true } });
     }
     const { outcome, error, diverged } = this.#attempts.end(attempt, ending);

@@ -67,9 +67,13 @@ export class Calls {
   }
 
   #make(work: () => Promise<unknown>, Type: typeof Call<unknown>): Promise<unknown> {
-    const perform = async () => {
-      this.begin();
-      return await work();
+    const perform = () => {
+      try {
+        this.begin();
+        return work();
+      } catch (error) {
+        return Promise.reject(error);
+      }
     };
     const call: Call<unknown> = new Type((resolve, reject) => {
       const settle = (how: (outcome: unknown) => void) => (outcome: unknown) => {

@@ -33,7 +33,7 @@ export class Halts {
 
   checkOpen(): void {
     const { failure, attempt } = this.#scope;
-    if (this.isClosed || attempt.signal.aborted) throw this.halt(failure ?? attempt.signal.reason);
+    if (this.isClosed || attempt.isAborted) throw this.halt(failure ?? attempt.signal.reason);
   }
 
   /** Throws a divergence for a call that a deploy must repair. It returns only in `check`, to find the next one. */

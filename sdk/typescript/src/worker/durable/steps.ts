@@ -87,27 +87,47 @@ function readTimers({ calls, reader }: Engine, name: string): number {
   }
 }
 
+/** Its getters are own properties, so that a spread copies them. V8 is slow to create them in an object literal. */
+class StepContext {
+  static readonly #KEY = {
+    enumerable: true,
+    get(this: StepContext) {
+      return this.#key();
+    },
+  };
+  static readonly #SIGNAL = {
+    enumerable: true,
+    get(this: StepContext) {
+      return this.#signal();
+    },
+  };
+  readonly #key: () => string;
+  readonly #signal: () => AbortSignal;
+
+  constructor(key: () => string, signal: () => AbortSignal) {
+    this.#key = key;
+    this.#signal = signal;
+    Object.defineProperty(this, 'idempotencyKey', StepContext.#KEY);
+    Object.defineProperty(this, 'signal', StepContext.#SIGNAL);
+  }
+}
+
 async function runBody(engine: Engine, name: string, call: Accepted, keyRun?: string): Promise<unknown> {
   const { scope, halts } = engine;
   const { body, isBare, input } = call;
   const { timeout } = call.options;
   const { taskId, run, journal, scheduledForUs } = scope.attempt.assignment;
   let abort = timeout === undefined ? undefined : scope.attempt.newStepAbort();
-  const context = {
-    get idempotencyKey() {
-      if (hasContext(call))
-        return `${taskId}:${keyRun ?? (journal?.keyRun || run)}:${name}@${scheduledForUs}`;
-      // The start is not committed. A divergence would repeat whatever the body has done so far.
-      throw halts.fail(
-        `the step \`${name}\` reads its idempotency key through a default or rest parameter, which the worker ` +
-          'cannot see before the step starts; name both parameters, as in step((input, context) => …)',
-      );
-    },
-    get signal() {
-      return (abort ??= scope.attempt.newStepAbort()).signal;
-    },
+  const key = () => {
+    if (hasContext(call)) return `${taskId}:${keyRun ?? (journal?.keyRun || run)}:${name}@${scheduledForUs}`;
+    // The start is not committed. A divergence would repeat whatever the body has done so far.
+    throw halts.fail(
+      `the step \`${name}\` reads its idempotency key through a default or rest parameter, which the worker ` +
+        'cannot see before the step starts; name both parameters, as in step((input, context) => …)',
+    );
   };
-  const start = () => scope.hold((async () => (isBare ? body(context) : body(input, context)))());
+  const context = new StepContext(key, () => (abort ??= scope.attempt.newStepAbort()).signal);
+  const start = () => scope.hold(Promise.resolve(isBare ? body(context) : body(input, context)));
   if (scope.hasChildren) scope.children.beginStep();
   try {
     return await (timeout === undefined ? start() : withTimeout(engine, name, timeout, abort!, start));

@@ -79,7 +79,10 @@ export class Writer {
       const held = this.#held.splice(0).filter(({ name }) => !forget || !name.startsWith(`${forget}/`));
       changes = { ...changes, entries: [...held, ...entries] };
     }
-    const written = await this.#writes.send({ token, sequence: ++this.#sequence, ...changes }).catch(halt);
+    const { forget, entries, tasks } = changes;
+    const written = await this.#writes
+      .send({ token, sequence: ++this.#sequence, forget, entries, tasks })
+      .catch(halt);
     if (written.error) throw this.#halts.fail(written.error, written.notRetryable);
     this.#shouldYield = written.shouldYield;
     // An event that was buffered arrives with the answer.
