@@ -14,6 +14,7 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Any, NamedTuple
 
+import dtask
 from dtask.durable import step_keys
 from dtask.durable.flow_calls import Calls, Halted
 from dtask.durable.flow_values import FlowValues, decode, encode
@@ -124,10 +125,19 @@ class Steps:
         except TypeError as error:
             raise ReplayError(f"cannot record `{name}`: {error}") from None
         # The package `dtask.worker` imports this module.
-        from dtask.worker import spawned
-
+        spawned, writer = dtask.worker.spawned, replay.writer
+        # A coroutine cannot wait for a write when it reads its key.
+        may_read_key = inspect.iscoroutinefunction(function) and function not in (now_ms, random_uuid)
         while True:
-            key = await self._begin(name, function, fingerprint)
+            had_result = writer.has_result
+            if is_recorded := may_read_key or bool(writer.guards):
+                await replay.record_start(name, fingerprint)
+            elif had_result:
+                await writer.flush()
+            # Without a result, an attempt that yielded here might never make progress.
+            if had_result:
+                replay.check_may_start(name, kind)
+            key = step_keys.StepKey(replay, name, fingerprint, is_recorded)
             outer, work = step_keys.current.get(), spawned.Spawned(spawned.current.get())
             step_keys.current.set(key)
             spawned.current.set(work)
@@ -165,25 +175,13 @@ class Steps:
             replay.check_may_start(name, kind)
         entry.fingerprint = fingerprint
         if entry.state == w.ENTRY_STATE_SUCCEEDED:
-            await replay.writer.add_result(entry)
+            if replay.should_yield or not writer.hold_result(entry):
+                await writer.write([entry])
             return decode(entry, lambda: guard)
         # The failure is recorded first, so that it counts even if only the end of the process ends the work.
         await replay.write(entry)
         await work.end_step(f"the step `{name}` of task {self._context.task_id}")
         return _failure(entry)
-
-    async def _begin(self, name: str, function: Callable[..., Any], fingerprint: int) -> step_keys.StepKey:
-        """Commits the entries that must precede a try. A coroutine cannot wait for a write when it reads its key."""
-        replay, had_result = self._replay, self._replay.writer.has_result
-        may_read_key = inspect.iscoroutinefunction(function) and function not in (now_ms, random_uuid)
-        if is_recorded := may_read_key or bool(replay.writer.guards):
-            await replay.record_start(name, fingerprint)
-        elif had_result:
-            await replay.writer.flush()
-        # Without a result, an attempt that yielded here might never make progress.
-        if had_result:
-            replay.check_may_start(name, w.ENTRY_KIND_STEP)
-        return step_keys.StepKey(replay, name, fingerprint, is_recorded)
 
     def _pass(self, timer: w.JournalEntry) -> None:
         if timer.state == w.ENTRY_STATE_PENDING:
@@ -202,10 +200,9 @@ class Steps:
         return step_timeout.run(name, body, timeout_ms / 1_000, self._context)
 
     async def _run_body(self, function: Callable[..., Any], arguments: Any, keywords: Any) -> Any:
-        body = partial(function, *arguments, **keywords)
         if inspect.iscoroutinefunction(function):
-            return await body()
-        result = await self.in_thread(partial(_regular, body))
+            return await function(*arguments, **keywords)
+        result = await self.in_thread(partial(_regular, partial(function, *arguments, **keywords)))
         if not inspect.isawaitable(result):
             return result
         # A lambda or a decorator has returned a coroutine.

@@ -84,6 +84,8 @@ class Replay:
         self.writer, self.timers = Writer(self._send, journal.accepts_held_entries), Timers()
         self.mismatched_input = 0
         """The fingerprint of the latest call that did not match its entry."""
+        self.should_yield = False
+        """The leader's latest answer has asked the attempt to end."""
         self._sequence = 0
         self.scopes = [Scope()]
         self._unread: dict[str, w.JournalEntry] = {}
@@ -149,8 +151,8 @@ class Replay:
         kept = self._changes.get(f"{name}#key")
         return int(kept.value) if kept is not None and body_matches(fingerprint, kept.fingerprint) else self._key_run
 
-    async def record_start(self, name: str, fingerprint: int) -> None:
-        await self.writer.write([succeeded(STARTED, w.ENTRY_KIND_CHANGE, name.encode(), fingerprint)])
+    def record_start(self, name: str, fingerprint: int) -> Awaitable[object]:
+        return self.writer.write([succeeded(STARTED, w.ENTRY_KIND_CHANGE, name.encode(), fingerprint)])
 
     def take_matching(self, name: str, kind: w.EntryKind, fingerprint: int, earlier: int = 0) -> w.JournalEntry | None:
         """Reads the entry of a call that has an input. `earlier` is the hash that 0.4.0 recorded for a loop."""
@@ -186,7 +188,7 @@ class Replay:
         """Call this before a step runs or children are written. A child that was reset is not new."""
         if is_new:
             self._check_is_next(name, kind)
-        if self.writer.should_yield:
+        if self.should_yield:
             raise Yielded(name)
 
     def _check_is_next(self, name: str, kind: w.EntryKind) -> None:
@@ -238,7 +240,8 @@ class Replay:
             if it.kind in _WITH_VALUE and it.state != w.ENTRY_STATE_FAILED and needs_store(it.value):
                 if it.kind in _WITH_BODY or t.TaskSpec.FromString(write.tasks[it.task]).type not in BUILT_IN_TYPES:
                     it.value = await self.context._blobs(blocking=False).save(it.value)
-        if (size := sum(len(it.value) for it in write.entries)) > VALUE_BYTES_MAX:
+        size = sum(len(it.value) for it in write.entries) if write.ByteSize() > VALUE_BYTES_MAX else 0
+        if size > VALUE_BYTES_MAX:
             first = next(it for it in write.entries if it.kind != w.ENTRY_KIND_CHANGE)
             code, value = ("PAYLOAD", "input") if first.kind == w.ENTRY_KIND_FIRST else ("RESULT", "result")
             raise ReplayError(
@@ -252,6 +255,7 @@ class Replay:
             raise ReplayError(answer.error, retryable=not answer.not_retryable)
         if answer.waits:
             await self.load(answer.waits)
+        self.should_yield = answer.should_yield
         return answer
 
     async def wait(self, name: str, kind: w.EntryKind, duration: Duration | None) -> w.JournalEntry:

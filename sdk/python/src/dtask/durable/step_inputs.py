@@ -6,7 +6,6 @@ must therefore be the same in every process, version of Python and release of th
 
 from __future__ import annotations
 
-import json
 import marshal
 from collections import defaultdict, deque
 from collections.abc import Callable, KeysView, Mapping, Sequence, ValuesView
@@ -34,7 +33,7 @@ from dtask.durable.entry_identity import of_body
 from dtask.durable.outside import Outside
 from dtask.middleware import signature_of
 from dtask.spec import Call
-from dtask.values.forms import JSON_SCALARS, is_pydantic, plain
+from dtask.values.forms import JSON_SCALARS, compact_encoder, is_pydantic, plain
 
 # JSON writes these as strings, numbers or objects, so they get a tag.
 _TAGGED = (Decimal, UUID, date, time, timedelta, PurePath, bytes, bytearray)
@@ -44,7 +43,7 @@ _METHODS = (MethodType, BuiltinMethodType, MethodWrapperType)
 _FUNCTIONS = (FunctionType, MethodDescriptorType, partial, type, *_METHODS)
 # Pydantic keeps the rest of a model's data in these.
 _MODEL_DATA = ("__pydantic_extra__", "__pydantic_private__")
-_text = json.JSONEncoder(sort_keys=True, check_circular=False, separators=(",", ":")).encode
+_text = compact_encoder(sort_keys=True)
 
 
 class Refused(Exception):
@@ -72,7 +71,9 @@ class StepInput:
         """The objects among the arguments that are outside the run. The body may assign their variables."""
         try:
             _, self._arguments, self._named = self._opened(function, arguments, named)
-            self._encoded, self._copy = self._encode(), self._marshalled()
+            self._is_constant = not self._named and JSON_SCALARS.issuperset(map(type, self._arguments))
+            self._encoded = _text([self._arguments, {}]) if self._is_constant else self._encode()
+            self._copy = None if self._is_constant else self._marshalled()
             self.fingerprint = of_body(_text(self._form(state)) + self._encoded if state else self._encoded)
         except Refused:
             raise
@@ -93,7 +94,7 @@ class StepInput:
 
     def has_changed(self) -> bool:
         """Whether the arguments differ from when the call was made. A loop's body may change its state."""
-        if self._copy is not None and self._copy == self._marshalled():
+        if self._is_constant or (self._copy is not None and self._copy == self._marshalled()):
             return False
         try:
             return self._encode() != self._encoded

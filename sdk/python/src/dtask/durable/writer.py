@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from typing import Any
 
 from dtask.v1 import worker_pb2 as w
 
@@ -18,10 +19,8 @@ _RESULT_BYTES_MAX = 64 << 10
 
 
 class Writer:
-    def __init__(self, send: Callable[[w.JournalWrite], Awaitable[w.JournalWritten]], may_hold: bool) -> None:
+    def __init__(self, send: Callable[[w.JournalWrite], Coroutine[Any, Any, w.JournalWritten]], may_hold: bool) -> None:
         self._send, self._may_hold = send, may_hold
-        self.should_yield = False
-        """The leader's latest answer has asked the attempt to end."""
         self.guards: list[w.JournalEntry] = []
         self._result: w.JournalEntry | None = None
         self._idle: asyncio.Handle | None = None
@@ -40,13 +39,13 @@ class Writer:
         else:
             await self.write([entry])
 
-    async def add_result(self, entry: w.JournalEntry) -> None:
-        if self._may_hold and len(entry.value) <= _RESULT_BYTES_MAX and not self.should_yield:
+    def hold_result(self, entry: w.JournalEntry) -> bool:
+        """Returns False if the caller must write the entry instead."""
+        if may_hold := self._may_hold and len(entry.value) <= _RESULT_BYTES_MAX:
             # In the attempt's context, the write would count as work that the function has left running.
             self._idle = asyncio.get_running_loop().call_soon(self._write_idle, context=contextvars.Context())
             self._result = entry
-        else:
-            await self.write([entry])
+        return may_hold
 
     async def write(
         self, entries: Sequence[w.JournalEntry], tasks: Iterable[bytes] = (), forget: str = ""
@@ -58,12 +57,12 @@ class Writer:
         if forget:
             guards = [it for it in guards if not it.name.startswith(f"{forget}/")]
         entries = [*self._take_result(), *guards, *entries]
-        return await self._commit(w.JournalWrite(forget=forget, entries=entries, tasks=tasks))
+        return await self._send(w.JournalWrite(forget=forget, entries=entries, tasks=tasks))
 
     async def flush(self) -> None:
         """Returns once the latest result is committed. Guards stay held."""
         if self._result is not None:
-            await self._commit(w.JournalWrite(entries=self._take_result()))
+            await self._send(w.JournalWrite(entries=self._take_result()))
         elif self._writing is not None:
             await asyncio.shield(self._writing)
             self._writing = None
@@ -82,9 +81,4 @@ class Writer:
         return [result]
 
     def _write_idle(self) -> None:
-        self._writing = asyncio.create_task(self._commit(w.JournalWrite(entries=self._take_result())))
-
-    async def _commit(self, write: w.JournalWrite) -> w.JournalWritten:
-        answer = await self._send(write)
-        self.should_yield = answer.should_yield
-        return answer
+        self._writing = asyncio.create_task(self._send(w.JournalWrite(entries=self._take_result())))

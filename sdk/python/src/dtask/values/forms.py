@@ -23,6 +23,7 @@ Reader = Callable[[Any], Any]
 
 JSON_SCALARS: frozenset[type] = frozenset({str, int, float, bool, type(None)})
 TOO_DEEP = "the value contains itself or is nested too deeply"
+_parse = json.JSONDecoder().raw_decode
 
 
 class WrongValue(ValueError):
@@ -53,7 +54,16 @@ def shown(value: object) -> str:
 
 def from_json(data: bytes) -> Any:
     """The value of a JSON text; None for an empty one."""
-    return json.loads(data) if data else None
+    if not data:
+        return None
+    try:
+        # For a short text, `json.loads` spends most of its time on encodings and whitespace.
+        value, end = _parse(decoded := data.decode())
+        if not decoded[end:].strip("\n"):
+            return value
+    except ValueError:
+        pass
+    return json.loads(data)
 
 
 def to_json(value: object, name: str = "") -> bytes:
@@ -203,7 +213,18 @@ def _form(value: Any) -> Any:
     return _writer(kind)(value)
 
 
-# A cycle ends in a RecursionError, which costs less than a check at every level.
-text = json.JSONEncoder(
-    default=_form, ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":")
-).encode
+def compact_encoder(**options: Any) -> Callable[[Any], str]:
+    """Like `JSONEncoder.encode`, but it creates the C encoder only once, which halves the time for a small value."""
+    # A cycle ends in a RecursionError, which costs less than a check at every level.
+    it = json.JSONEncoder(check_circular=False, separators=(",", ":"), **options)
+    module: Any = json.encoder
+    try:
+        quote = module.encode_basestring_ascii if it.ensure_ascii else module.encode_basestring
+        chunks = module.c_make_encoder(None, it.default, quote, None, ":", ",", it.sort_keys, False, it.allow_nan)
+    except (AttributeError, TypeError):
+        # These functions are not documented, so an interpreter may lack them.
+        return it.encode
+    return lambda value: "".join(chunks(value, 0))
+
+
+text = compact_encoder(default=_form, ensure_ascii=False, allow_nan=False)
