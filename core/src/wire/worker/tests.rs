@@ -102,7 +102,7 @@ fn leader_frames() -> Vec<LeaderFrame> {
             queue: "".into(),
             tags: Vec::new(),
             trace: crate::spec::TraceContext::default(),
-            journal: None,
+            journal: Some(Vec::new()),
             stores_error_class: true,
             follows_unknown_outcome: true,
             accepts_held_entries: true,

@@ -34,7 +34,7 @@ pub(super) fn options(path: &str) -> Option<&'static str> {
         "cluster settings" => {
             "notify ui-url retain retain-existing retain-failed namespace-quota reset dry-run"
         }
-        "flow step" => "retries retry-delay timeout record-failure any-input stdin",
+        "flow step" => "retries retry-delay timeout record-failure input any-input stdin",
         "flow call" | "flow start" | "flow undo" => {
             "type payload queue require max-retries timeout env secret-env"
         }

@@ -68,7 +68,7 @@ async fn body_follows_the_payload_and_can_include_upstreams() {
 async fn signature_of_a_durable_request_covers_its_journal() {
     let host = server().await;
     let entry = JournalEntry::new("a", EntryKind::Step, EntryState::Succeeded, "7".into());
-    let payload = json!({"url": format!("{host}/echo"), "upstreams": true});
+    let payload = json!({"url": format!("{host}/function"), "upstreams": true});
     let task = Assignment { journal: Some(vec![entry]), ..request(&payload) };
     let requests = to(&[&host]).signed(&BASE64_STANDARD.encode([7; 32])).expect("a secret");
     let got = echoed(&begin(requests, task).end().await.0);
@@ -184,8 +184,8 @@ async fn https_needs_a_trusted_certificate_for_the_host() {
     }
 }
 
-/// Starts a server. `/echo` returns the request as JSON, and `/status/N?LOCATION` returns that
-/// status.
+/// Starts a server. `/echo` returns the request as JSON, `/function` does so after the durable step
+/// `a`, and `/status/N?LOCATION` returns that status.
 pub(super) async fn server() -> String {
     let echo = async |method: Method, headers: HeaderMap, body: String| {
         let mut got = json!({"request": format!("{method} {body}")});
@@ -194,13 +194,17 @@ pub(super) async fn server() -> String {
         }
         got.to_string()
     };
+    let function = move |method: Method, headers: HeaderMap, body: String| async move {
+        let got = echo(method, headers, body).await;
+        (StatusCode::ACCEPTED, format!(r#"{{"calls":[{{"step":"a","input":1}}],"result":{got}}}"#))
+    };
     let status = async |Path(status): Path<u16>, RawQuery(location): RawQuery| {
         let status = StatusCode::from_u16(status).expect("a status");
         (status, [("location", location.unwrap_or_default())], "said")
     };
     let routes = Router::new().route("/echo", any(echo)).route("/status/{status}", any(status));
     let (listener, host) = listen("http").await;
-    tokio::spawn(axum::serve(listener, routes).into_future());
+    tokio::spawn(axum::serve(listener, routes.route("/function", any(function))).into_future());
     host
 }
 
