@@ -405,16 +405,19 @@ mod services {
         }
     }
 
-    /// Starts the guide's service with this function in place of `charge`, and submits an order.
-    fn order(charge: &str) -> Result<(Scripts, Example)> {
+    /// Starts the guide's service with these replacements in its code, and submits an order.
+    fn order(edits: &[(&str, &str)]) -> Result<(Scripts, Example)> {
         let port = free_port()?;
         let url = format!("http://127.0.0.1:{port}");
         let scripts = Scripts::start_with(1, &format!("--allow-http {url}"))?;
         let page = text(&root().join("docs/guides/handlers.md")).1;
         let program =
             page.split("```").find_map(|block| block.strip_prefix("python\n# service.py PORT"));
-        let program = program.context("the guide has no example")?;
-        let program = program.replace(r#""charge", charge"#, &format!(r#""charge", {charge}"#));
+        let mut program = program.context("the guide has no example")?.to_owned();
+        for (old, new) in edits {
+            ensure!(program.contains(old), "the example lacks {old:?}");
+            program = program.replace(old, new);
+        }
         let mut python = Command::new("python3");
         python.args(["-c", &program, &port.to_string()]);
         let example = Example(spawn(python, &scripts.0.folder().join("service.log"))?);
@@ -433,13 +436,22 @@ mod services {
 
     #[test]
     fn example_in_the_guide_refuses_a_closure() -> Result<()> {
-        let (scripts, _example) = order("lambda key, _: charge(key, body)")?;
+        let (scripts, _example) =
+            order(&[(r#""charge", charge"#, r#""charge", lambda key, _: charge(key, body)"#)])?;
         scripts.diverges("order", "only through its arguments")
     }
 
     #[test]
     fn example_in_the_guide_completes_an_order() -> Result<()> {
-        let (scripts, _example) = order("charge")?;
+        // A step may change its argument, and the function may catch errors and start children.
+        let caught = r#"    try: flow.call("start", "s", task={"type": "exec", "payload": {"argv": ["true"]}})
+    except Exception: return "caught"
+    cents ="#;
+        let edits = [
+            ("450 * len(items)", "450 * len(items) + 0 * len(items.pop())"),
+            ("    cents =", caught),
+        ];
+        let (scripts, _example) = order(&edits)?;
         scripts.until("order", "event")?;
         scripts.cli("task send order approval \"ada\"")?;
         let result = scripts.result("order")?;

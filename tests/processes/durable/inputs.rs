@@ -60,6 +60,7 @@ fn wrong_call_diverges_before_it_runs_until_a_deploy_repairs_it() -> Result<()> 
         ("loop", "echo | dtask flow loop pay --input 1 -- dtask flow done", "add </dev/null"),
         ("descriptor", "bash -c 'dtask flow step pay -- cat <(echo a)'", "reads /dev/fd/"),
         ("option", "dtask flow step pay --retrys 3 -- true", "'--retrys'"),
+        ("duration", "dtask flow event go --timeout 5", "without a unit"),
         ("race", "dtask flow first a key --event go", "unexpected argument '--event'"),
         ("child", "dtask flow call a --type t --env A=b", "--env: applies only to a command"),
         ("timer", "timeout 600 dtask flow event go", "--timeout 5s"),

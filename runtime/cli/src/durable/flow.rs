@@ -310,9 +310,13 @@ fn disconnected(error: io::Error) -> Failure {
     Failure::new(code::UNREACHABLE, message)
 }
 
-/// A duration is often computed from data, which no deploy repairs, so an invalid one fails the run.
+/// A deploy can repair a duration's form. One that is only too long fails the run, as in the SDKs.
 fn duration_ms(option: &str, text: &str) -> Result<u64, Stop> {
-    parse_duration_ms(option, text).map_err(|error| Stop::Fail(error.into()))
+    parse_duration_ms(option, text).map_err(|error| {
+        let zeroed = text.replace(|it: char| it.is_ascii_digit(), "0");
+        let (is_too_long, failure) = (parse_duration_ms(option, &zeroed).is_ok(), error.into());
+        if is_too_long { Stop::Fail(failure) } else { Stop::from(failure) }
+    })
 }
 
 fn optional_ms(option: &str, text: Option<&str>) -> Result<Option<u64>, Stop> {

@@ -97,7 +97,7 @@ pub(crate) async fn note_reused(client: &Client, task: &v1::Task) {
     });
     for step in kept_keys {
         out::note(&format!(
-            "`{step}` keeps the key with which it failed, if its input and its surroundings are the same"
+            "`{step}` keeps the key with which it failed, if its input is the same"
         ));
     }
     if let Some(v1::JournalChange { name, .. }) = failure {

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use dtask_core::spec::durable::{EntryState, JournalEntry, escape_name};
+use dtask_core::spec::durable::escape_name;
 use dtask_core::worker::durable::{self, Answer, ChildCall};
 use serde::de::DeserializeOwned;
 
@@ -16,7 +16,6 @@ use crate::{Call, Error, Failure, json};
 pub struct Child<R> {
     name: Box<str>,
     id: Option<String>,
-    is_command: bool,
     result: PhantomData<fn() -> R>,
 }
 
@@ -69,13 +68,12 @@ impl Flow {
     /// schedule, `overlap`, `unique`, `after_task`, hooks, `notify` or a trace context.
     pub async fn start<R>(&mut self, name: &str, task: Call<R>) -> Child<R> {
         let task = self.checked(name, task.task.into_child()).await;
-        let is_command = is_command(&task);
         let answer = self
             .ask(name, durable::Call::Start { name: name.into(), task: self.compared(task) })
             .await;
         let Answer::Started(name) = answer else { unreachable!("the call started no child") };
         let id = self.attempt.read(|replay| replay.child_id(self.context.task_id(), &name));
-        Child { name, id: id.flatten(), is_command, result: PhantomData }
+        Child { name, id: id.flatten(), result: PhantomData }
     }
 
     /// Returns the result of a child, and waits like [`Flow::sleep`] until it has one. Text that is
@@ -85,7 +83,7 @@ impl Flow {
     /// A failure with the child's id and error, if it was cancelled or failed after its retries.
     pub async fn join<R: DeserializeOwned>(&mut self, child: &Child<R>) -> Result<R, Failure> {
         let answer = self.wait(&child.name, durable::Call::Join(child.name.clone())).await;
-        self.child_result(entry_of(answer), child.is_command, json::read_or_text).await
+        self.result(entry_of(answer), json::read_or_text).await
     }
 
     /// Runs up to 100,000 children, waits for all of them, and returns their results in order.
@@ -102,12 +100,11 @@ impl Flow {
     ) -> Result<Vec<R>, Failure> {
         let tasks = Result::from_iter(tasks.into_iter().map(|call| call.task.into_child()));
         let tasks: Vec<ChildCall> = self.checked(name, tasks).await;
-        let commands = Vec::from_iter(tasks.iter().map(is_command));
         let answer = self.wait(name, durable::Call::Map { name: name.into(), tasks }).await;
         let Answer::ReturnAll(entries) = answer else { unreachable!("the map returned no list") };
         let mut results = Vec::with_capacity(entries.len());
-        for (entry, is_command) in entries.into_iter().zip(commands) {
-            results.push(self.child_result(entry, is_command, json::read_or_text).await?);
+        for entry in entries {
+            results.push(self.result(entry, json::read_or_text).await?);
         }
         Ok(results)
     }
@@ -124,20 +121,12 @@ impl Flow {
         for (_, task) in &mut candidates {
             *task = task.take().map(|task| self.compared(task));
         }
-        let commands =
-            Vec::from_iter(candidates.iter().map(|it| it.1.as_ref().is_some_and(is_command)));
         let timeout_ms = race.timeout.map(millis);
         let call = durable::Call::First { name: name.into(), candidates, timeout_ms };
         let winner = entry_of(self.wait(name, call).await);
         let key = winner.name.rsplit('/').next();
-        let found =
-            race.readers.into_iter().zip(commands).find(|((own, _), _)| Some(&**own) == key);
-        let is_command = found.as_ref().is_some_and(|it| it.1);
-        let read = |json: &[u8]| {
-            let ((_, reader), _) = found.expect("the winner is a candidate");
-            reader(json)
-        };
-        self.child_result(winner, is_command, read).await
+        let found = race.readers.into_iter().find(|(own, _)| Some(&**own) == key);
+        self.result(winner, |json| found.expect("the winner is a candidate").1(json)).await
     }
 
     /// Registers a compensation: a task that the cluster runs if this run fails or is cancelled,
@@ -154,24 +143,6 @@ impl Flow {
         self.ask(name, durable::Call::Release(name.into())).await;
     }
 
-    async fn child_result<R>(
-        &self,
-        entry: JournalEntry,
-        is_command: bool,
-        read: impl FnOnce(&[u8]) -> serde_json::Result<R>,
-    ) -> Result<R, Failure> {
-        // A run that has continued with a cut result must get the same one again.
-        if is_command
-            && entry.state == EntryState::Succeeded
-            && !self.is_replaying()
-            && let Err(error) = json::check_uncut(&entry.value)
-        {
-            let why = format!("cannot read the child `{}`: {error}", entry.name);
-            return self.attempt.halt(Failure::for_good(why)).await;
-        }
-        self.result(entry, read).await
-    }
-
     fn compared(&self, task: ChildCall) -> ChildCall {
         ChildCall { compared: (!self.any_input).then(|| json::canonical(&task.payload)), ..task }
     }
@@ -185,10 +156,6 @@ impl Flow {
             }
         }
     }
-}
-
-fn is_command(task: &ChildCall) -> bool {
-    *task.kind == *json::COMMAND
 }
 
 impl<W: 'static> Race<W> {

@@ -166,6 +166,10 @@ impl Flow {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T, Failure>>,
     {
+        if options.retry_delay.is_some() && options.retries.is_none() {
+            let why = format!("the step `{name}` has a `retry_delay`, but no `retries`; set both");
+            return self.attempt.refuse(why).await;
+        }
         let input = Input::new(self, name, input).await;
         // The run is suspended between the tries.
         if options.retries.is_some_and(|count| count > 0) {

@@ -158,7 +158,7 @@ impl LaterChanges {
         let undos = self.family.undos.iter().map(|undo| &*undo.name);
         let released = self.family.released.iter().map(|name| &**name);
         let steps = match self.steps.is_empty() {
-            true => "no step would run again, but its waits may start again".into(),
+            true => "no recorded step would run again, but its waits may start again".into(),
             false => format!("steps that would run again: {}", self.steps),
         };
         let lists = [

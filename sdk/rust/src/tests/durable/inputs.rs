@@ -11,7 +11,7 @@ async fn body_gets_data_only_through_its_input() -> Result<(), Error> {
         list_that_has_shrunk_diverges_in_every_spelling(),
         edit_diverges_only_if_it_changes_an_input_or_skips_a_started_step(),
         body_that_changes_its_input_fails_the_run(),
-        input_without_json_or_a_missing_resource_stops_before_the_effect(),
+        invalid_input_option_or_resource_stops_before_the_effect(),
     )
     .map(drop)
 }
@@ -149,7 +149,7 @@ async fn body_that_changes_its_input_fails_the_run() -> Result<(), Error> {
     Ok(())
 }
 
-async fn input_without_json_or_a_missing_resource_stops_before_the_effect() -> Result<(), Error> {
+async fn invalid_input_option_or_resource_stops_before_the_effect() -> Result<(), Error> {
     let (worker, effects) = worker(async |_, mut flow: Flow, _| {
         match flow.context().attempt() {
             1 => {
@@ -157,7 +157,11 @@ async fn input_without_json_or_a_missing_resource_stops_before_the_effect() -> R
                     .await?
             }
             2 => flow.repeat("pay", (), f64::NAN, |(), _, _| pending()).await?,
-            3 => *flow.context().resource()?,
+            3 => {
+                let options = StepOptions::new().retry_delay(HOUR);
+                flow.step_with("pay", options, "pay", effect).await?
+            }
+            4 => *flow.context().resource()?,
             _ => 0,
         };
         Ok(String::new())
@@ -166,7 +170,8 @@ async fn input_without_json_or_a_missing_resource_stops_before_the_effect() -> R
     assert_eq!(outcome(&Scheduler::start(NEW_YEAR, worker).await?, 0).await?, "");
     let (errors, refused) = (errors.all(), "DIVERGED: cannot serialize the input of `pay`");
     assert!(errors[..2].iter().all(|it| it.starts_with(refused)), "{errors:?}");
-    assert!(errors[2].contains("no resource of type `usize`"), "{errors:?}");
+    assert!(errors[2].contains("DIVERGED: the step `pay` has a `retry_delay`"), "{errors:?}");
+    assert!(errors[3].contains("no resource of type `usize`"), "{errors:?}");
     assert_eq!(effects.all(), [""; 0]);
     Ok(())
 }
