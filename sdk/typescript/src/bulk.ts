@@ -1,7 +1,7 @@
 // Filters that select tasks, and the actions that change all selected tasks.
 import { randomUUID } from 'node:crypto';
 import { CALL, type CallOptions, type Calls } from './calls.js';
-import { DTaskError, errorOf } from './errors.js';
+import { advised, errorOf, type DTaskError } from './errors.js';
 import { checkOptions, defined, type Known } from './options.js';
 import { incomplete } from './pages.js';
 import { POLICIES } from './task-fields.js';
@@ -153,13 +153,7 @@ export async function count(calls: Calls, selection: Selection, options: CallOpt
   const page = await calls.ask(service.listTasks, request, { signal: options.signal, wait: COUNT_TIME });
   if (page.partial || page.stopped) {
     const detail = 'cannot count all tasks, because the history database is unavailable, behind or too slow';
-    throw new DTaskError(
-      'HISTORY_UNAVAILABLE',
-      detail,
-      [],
-      undefined,
-      'try again, or add a status to the filter',
-    );
+    throw advised('HISTORY_UNAVAILABLE', detail, 'try again, or add a status to the filter');
   }
   return page.counts.reduce((sum, it) => sum + it.count, 0);
 }

@@ -6,7 +6,7 @@ import type { Cluster } from './access.js';
 import type { Blobs } from './blobs/blobs.js';
 import { Unreachable, type Connection, type Limits } from './connection.js';
 import { testing, type Substitute } from './diversion.js';
-import { DTaskError, errorOf, refusalOf } from './errors.js';
+import { DTaskError, advised, errorOf, refusalOf } from './errors.js';
 import { CODES, CallError, MESSAGE_BYTES_MAX } from './grpc.js';
 import { BYTES_PER_MS, Nodes } from './nodes.js';
 import type { Known } from './options.js';
@@ -286,17 +286,12 @@ export class Calls {
 function unreachable({ cluster }: Nodes, error: Error): DTaskError {
   const servers = cluster.servers.join(', ');
   const advice = `check that a scheduler is running at ${servers}; start one with \`dtask dev\`, or set DTASK_SERVER`;
-  let refusal = new DTaskError(
-    'UNREACHABLE',
-    'details' in error ? `connection lost: ${error.details}` : error.message,
-    [],
-    undefined,
-    advice,
-  );
+  const detail = 'details' in error ? `connection lost: ${error.details}` : error.message;
+  let refusal = advised('UNREACHABLE', detail, advice);
   if (error instanceof CallError && error.isRejected) {
     const reason = error.code === CODES.RESOURCE_EXHAUSTED ? 'QUEUE_FULL' : 'UNREACHABLE';
     const check = `check the server or proxy at ${servers}`;
-    refusal = new DTaskError(reason, `the request was rejected with ${error.message}`, [], undefined, check);
+    refusal = advised(reason, `the request was rejected with ${error.message}`, check);
   }
   return Object.assign(refusal, { cause: error });
 }

@@ -99,8 +99,6 @@ const ITEM: Known<BatchItem> = {
   ...TRACE_CONTEXT,
 };
 const FILTER: Known<Filter> = { ...SELECTION, withInput: true, ...CALL };
-/** Fields of the request that `list` passes on, although its types do not offer them. */
-const LIST_FIELDS = ['orderBy', 'pageSize', 'stale'];
 
 /** The connections of a client, for the SDK's own requests. */
 export let callsOf: (client: Client) => Calls;
@@ -308,7 +306,7 @@ export class Client {
   async wait(id: string, options: ResultOptions = {}): Promise<RunInfo> {
     checkOptions('wait', options, RESULT);
     const { run } = await this.#ended(id, options);
-    return runInfo(this.#calls, run);
+    return runInfo(run);
   }
 
   async #ended(
@@ -428,44 +426,36 @@ export class Client {
 
   /** Tasks that match, the newest first. Throws `HISTORY_UNAVAILABLE` after the last one if some may be missing. */
   async *list(options: Filter = {}): AsyncGenerator<TaskInfo, void> {
-    checkOptions('list', options, FILTER, LIST_FIELDS);
+    checkOptions('list', options, FILTER);
     const { signal, withInput, ...selection } = options;
     const ask = { ...filterOf('list', selection), view: withInput ? 'full' : 'brief' } as const;
-    yield* pages('the tasks', async (pageToken) => {
-      const page = await this.#calls.ask(service.listTasks, { ...ask, pageToken }, { signal });
-      // A task can need a further request, so they take turns.
-      const items: TaskInfo[] = [];
-      for (const task of page.tasks) {
+    for await (const { tasks } of pages(this.#calls, 'the tasks', service.listTasks, ask, { signal })) {
+      for (const task of tasks) {
         signal?.throwIfAborted();
-        items.push(await taskInfo(this.#calls, task, signal));
+        yield taskInfo(this.#calls, task, signal);
       }
-      return { ...page, items };
-    });
+    }
   }
 
   /** The runs of a task, the latest first. */
   async *runs(id: string, options?: CallOptions): AsyncGenerator<RunInfo, void> {
     checkOptions('runs', options, CALL);
-    for await (const run of this.#runs(id, options)) yield runInfo(this.#calls, run);
+    for await (const run of this.#runs(id, options)) yield runInfo(run);
   }
 
-  #runs(id: string, options?: CallOptions): AsyncGenerator<StoredRun, void> {
-    return pages(`the runs of task ${id}`, async (pageToken) => {
-      const ask = { taskId: id, orderBy: 'run desc', pageToken };
-      const page = await this.#calls.ask(service.listRuns, ask, options);
-      return { ...page, items: page.runs };
-    });
+  async *#runs(id: string, options?: CallOptions): AsyncGenerator<StoredRun, void> {
+    const ask = { taskId: id, orderBy: 'run desc' };
+    for await (const { runs } of pages(this.#calls, `the runs of task ${id}`, service.listRuns, ask, options))
+      yield* runs;
   }
 
   /** The attempts of a task, the latest first. */
   async *executions(id: string, options?: CallOptions): AsyncGenerator<Execution, void> {
     checkOptions('executions', options, CALL);
-    const all = pages(`the attempts of task ${id}`, async (pageToken) => {
-      const ask = { taskId: id, orderBy: 'id desc', pageToken, view: 'full' as const };
-      const page = await this.#calls.ask(service.listExecutions, ask, options);
-      return { ...page, items: page.executions };
-    });
-    for await (const execution of all) yield executionInfo(this.#calls, execution, options?.signal);
+    const ask = { taskId: id, orderBy: 'id desc', view: 'full' as const };
+    const all = pages(this.#calls, `the attempts of task ${id}`, service.listExecutions, ask, options);
+    for await (const { executions } of all)
+      for (const execution of executions) yield executionInfo(this.#calls, execution, options?.signal);
   }
 
   /** The steps of the latest run, or of a certain one, by their names. */
@@ -473,8 +463,7 @@ export class Client {
     checkOptions('steps', options, { run: true, ...CALL });
     const { run, signal } = options;
     const { steps } = await this.#calls.ask(service.getGraph, { id, run }, { signal });
-    const entries = steps.map(async (step) => [step.name, await stepInfo(this.#calls, step)] as const);
-    return Object.fromEntries(await Promise.all(entries));
+    return Object.fromEntries(steps.map((step) => [step.name, stepInfo(step)]));
   }
 
   /** What one attempt returned. */

@@ -4,6 +4,7 @@ import { splitError } from './error-class.js';
 import { CODES, type CallError } from './grpc.js';
 import type { Submitted } from './submitted.js';
 import { millis, type Duration } from './times.js';
+import { tryTo } from './try-to.js';
 import { Error as Refusal, Status } from './wire/schema.js';
 
 /** Why the cluster refused, or why it could not be asked. `UNREACHABLE` and `RESULT_INEXACT` are the SDK's own. */
@@ -87,6 +88,11 @@ export class DTaskError extends Error {
   ) {
     super(advice ? `${detail} (${advice})` : detail);
   }
+}
+
+/** An error of the SDK's own, with advice in place of the usual one for its reason. */
+export function advised(reason: Reason, detail: string, advice: string): DTaskError {
+  return new DTaskError(reason, detail, [], undefined, advice);
 }
 
 /** Some tasks of a batch were refused, and the others were accepted. The `reason` is that of the first refusal. */
@@ -199,7 +205,8 @@ export function errorOf(error: {
 
 /** What a node says about its refusal. `undefined` when it was not a node that spoke, but the transport. */
 export function refusalOf(error: CallError): DTaskError | undefined {
-  const told = refusalIn(error.status);
+  // A proxy may send details in another format.
+  const told = tryTo(() => refusalIn(error.status));
   if (told) return errorOf(told);
   // A node with a key says so by HTTP/2's word alone to those who do not encrypt.
   if (error.code === CODES.PERMISSION_DENIED || error.code === CODES.UNAUTHENTICATED) {
@@ -207,18 +214,12 @@ export function refusalOf(error: CallError): DTaskError | undefined {
   }
   if (error.code === CODES.UNIMPLEMENTED || error.code === CODES.INVALID_ARGUMENT) {
     const advice = 'check that the server is a DTask scheduler of a compatible version';
-    return Object.assign(new DTaskError('INTERNAL', error.details, [], undefined, advice), { cause: error });
+    return Object.assign(advised('INTERNAL', error.details, advice), { cause: error });
   }
   return undefined;
 }
 
 function refusalIn(bytes: Uint8Array | undefined): Refusal | undefined {
-  if (!bytes) return undefined;
-  try {
-    const detail = Status.decode(bytes).details.find((it) => it.typeUrl.endsWith('/dtask.v1.Error'));
-    return detail && Refusal.decode(detail.value);
-  } catch {
-    // A proxy may send details in another format.
-    return undefined;
-  }
+  const detail = bytes && Status.decode(bytes).details.find((it) => it.typeUrl.endsWith('/dtask.v1.Error'));
+  return detail && Refusal.decode(detail.value);
 }

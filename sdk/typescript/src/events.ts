@@ -1,6 +1,6 @@
 // Streams the status changes of tasks and runs, and resumes after the last one when a connection is lost.
 import { CALL, type CallOptions, type Calls } from './calls.js';
-import { DTaskError } from './errors.js';
+import { advised } from './errors.js';
 import { checkOptions, type Known } from './options.js';
 import { sleep } from './timers.js';
 import { date } from './times.js';
@@ -92,20 +92,11 @@ async function currentCursor(calls: Calls, { queue, signal }: EventOptions): Pro
     }
   }
   const advice = `check that a cluster with a leader is running at ${calls.cluster.servers.join(', ')}`;
-  throw new DTaskError('UNREACHABLE', 'no node started the event stream in time', [], undefined, advice);
+  throw advised('UNREACHABLE', 'no node started the event stream in time', advice);
 }
 
-function eventOf({
-  missed,
-  cursor,
-  taskId,
-  type,
-  queue,
-  run,
-  status,
-  deleted,
-  at,
-}: Event): StatusEvent | MissedEvents {
+function eventOf(event: Event): StatusEvent | MissedEvents {
+  const { missed, cursor, taskId, type, queue, run, status, deleted, at } = event;
   if (missed) return { missed, cursor };
   return {
     missed,

@@ -5,6 +5,8 @@ import { defined } from './options.js';
 import type { Outcome } from './outcome.js';
 import type { Policies } from './task-fields.js';
 import type { Run, Runnable } from './task.js';
+import type { Draft } from './wire/message.js';
+import type { TaskSpec } from './wire/schema.js';
 
 /** A task whose handler takes an `Outcome`. Of the options of a task, it can set `queue` and `retries`. */
 export interface Hook extends Runnable {
@@ -14,18 +16,11 @@ export interface Hook extends Runnable {
 
 export type Hooks = Pick<Policies, 'onFinish' | 'onFailure'>;
 
-interface HookFields {
-  onFinish: string | undefined;
-  onFailure: string | undefined;
-  hookQueue: string | undefined;
-  hookRetries: number | undefined;
-}
-
 /** The hook fields of a spec. Throws if the cluster cannot run a hook as its definition says. */
 export function hookFields(
   call: string,
   { onFinish, onFailure, hookQueue, hookRetries }: Policies,
-): HookFields {
+): Draft<TaskSpec> {
   const finish = definitionOf(`${call}: onFinish`, onFinish);
   const failure = definitionOf(`${call}: onFailure`, onFailure);
   const shared = <Name extends 'queue' | 'retries'>(

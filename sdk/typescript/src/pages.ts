@@ -1,24 +1,29 @@
 // Reads a list that the cluster returns one page at a time.
-import { DTaskError } from './errors.js';
+import type { CallOptions, Calls } from './calls.js';
+import { advised, type DTaskError } from './errors.js';
+import type { Draft, Method } from './wire/message.js';
 
-/** The items of all pages. It throws after the last one if some may be missing. `what` names the items. */
-export async function* pages<Item>(
+/** Yields each page. It throws after the last one if some items may be missing. `what` names the items. */
+export async function* pages<Ask, Page extends { nextPageToken: string; partial: boolean }>(
+  calls: Calls,
   what: string,
-  read: (pageToken: string) => Promise<{ items: Item[]; nextPageToken: string; partial: boolean }>,
-): AsyncGenerator<Item, void> {
-  let next = '';
+  method: Method<Ask, Page>,
+  request: Draft<Ask>,
+  options?: CallOptions,
+): AsyncGenerator<Page, void> {
+  let pageToken = '';
   let partial = false;
   do {
-    const page = await read(next);
-    yield* page.items;
-    next = page.nextPageToken;
+    const page: Page = await calls.ask(method, Object.assign({}, request, { pageToken }), options);
+    yield page;
+    pageToken = page.nextPageToken;
     partial ||= page.partial;
-  } while (next);
+  } while (pageToken);
   if (partial) throw incomplete(what);
 }
 
 /** The error for a response that is marked as partial. */
 export function incomplete(what: string, advice = 'try again when it has caught up'): DTaskError {
   const detail = `cannot read all of ${what}, because the history database is unavailable or behind`;
-  return new DTaskError('HISTORY_UNAVAILABLE', detail, [], undefined, advice);
+  return advised('HISTORY_UNAVAILABLE', detail, advice);
 }

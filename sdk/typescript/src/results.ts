@@ -6,7 +6,8 @@
 import { isUtf8 } from 'node:buffer';
 import { checkLoaded } from './blobs/references.js';
 import { changesOf } from './changes.js';
-import { DTaskError } from './errors.js';
+import { DTaskError, advised } from './errors.js';
+import { tryTo } from './try-to.js';
 import { decode, hasExactValues, mayChange, refuseChanges, serialize, type Place } from './values.js';
 
 const INEXACT = 'dtask-inexact:';
@@ -82,11 +83,7 @@ export function isInexact(error: unknown): boolean {
 function textOf(bytes: Uint8Array): string {
   checkLoaded(bytes);
   const text = Buffer.from(bytes).toString();
-  try {
-    return text.trimStart().startsWith('"') ? (JSON.parse(text) as string) : text;
-  } catch {
-    return text;
-  }
+  return text.trimStart().startsWith('"') ? (tryTo(() => JSON.parse(text) as string) ?? text) : text;
 }
 
 /** Throws if a result is marked as inexact, is not text or may be a command's output that was cut. */
@@ -103,5 +100,5 @@ function checkIntact(bytes: Uint8Array, source: Source): void {
 
 function inexact({ id }: Source, problem: string, advice: string): DTaskError {
   const detail = `task ${id} succeeded, but its result cannot be read exactly: ${problem}`;
-  return new DTaskError('RESULT_INEXACT', detail, [], undefined, advice);
+  return advised('RESULT_INEXACT', detail, advice);
 }

@@ -5,7 +5,7 @@
 // an hour ago. An update that changes nothing creates no revision, so any number of processes can declare the
 // same schedule at once.
 import type { CallOptions, Calls } from './calls.js';
-import { DTaskError, type Reason } from './errors.js';
+import { DTaskError, advised, type Reason } from './errors.js';
 import { wallClock } from './timers.js';
 import type { Draft } from './wire/message.js';
 import { TaskService as service, type Task, type TaskSpec } from './wire/schema.js';
@@ -29,7 +29,7 @@ export async function declareSchedule(calls: Calls, spec: Declared, options: Cal
   // Another process may have created it first, with another spec.
   if (await update(calls, spec, options)) return false;
   const detail = `schedule ${spec.id} has ended and cannot take new fire times`;
-  throw terminal(detail, `run \`dtask task delete ${spec.id}\` or use another id`);
+  throw advised('TERMINAL', detail, `run \`dtask task delete ${spec.id}\` or use another id`);
 }
 
 /** Updates the task. Resolves to false if it has ended and `spec` asks for other fire times. */
@@ -61,14 +61,8 @@ function hasSameFireTimes(task: Task, spec: Declared): boolean {
 }
 
 function cancelled(id: string): DTaskError {
-  return terminal(
-    `schedule ${id} was cancelled and will not fire`,
-    `run \`dtask task resume ${id}\` to restart it`,
-  );
-}
-
-function terminal(detail: string, advice: string): DTaskError {
-  return new DTaskError('TERMINAL', detail, [], undefined, advice);
+  const detail = `schedule ${id} was cancelled and will not fire`;
+  return advised('TERMINAL', detail, `run \`dtask task resume ${id}\` to restart it`);
 }
 
 /** A rejection handler that turns refusals with these reasons into `undefined`. */

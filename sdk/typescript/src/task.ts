@@ -21,7 +21,6 @@ const TASK = {
   retryOn: '[TypeError]',
   noRetryOn: '[TypeError]',
 } as const;
-const SUBMIT_ONLY = ['id', 'at', 'in', 'signal', 'traceparent', 'tracestate'];
 
 /** What a function learns about the attempt that it is. */
 export interface Context {
@@ -199,8 +198,7 @@ export function define(
   options: TaskOptions & { schema?: StandardSchemaV1 },
   isDurable: boolean,
 ): Task<unknown, unknown> {
-  // The options of a submit work as defaults too, although the types do not offer them.
-  checkOptions(`task ${type}`, options, TASK, SUBMIT_ONLY);
+  checkOptions(`task ${type}`, options, TASK);
   const { client, schema, retryOn, noRetryOn, ...policies } = options;
   checkSchema(type, schema);
   hookFields(`task ${type}`, policies);

@@ -1,5 +1,6 @@
 // Tells the nodes which CAs a client trusts, so that `dtask cluster doctor` can check a key rotation.
 import { X509Certificate } from 'node:crypto';
+import { tryTo } from './try-to.js';
 
 /** A longer list would make the header too large. */
 const CERTIFICATES_MAX = 16;
@@ -8,13 +9,7 @@ const CERTIFICATES_MAX = 16;
 export function trustHeader(certificates = ''): { 'dtask-trusts'?: string } {
   const blocks = certificates.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
   if (!blocks.length || blocks.length > CERTIFICATES_MAX) return {};
-  try {
-    const serials = blocks.map((pem) =>
-      new X509Certificate(pem).serialNumber.toLowerCase().replace(/^0+/, ''),
-    );
-    return { 'dtask-trusts': serials.join(',') };
-  } catch {
-    // The connection reports an invalid certificate.
-    return {};
-  }
+  const serialOf = (pem: string) => new X509Certificate(pem).serialNumber.toLowerCase().replace(/^0+/, '');
+  // The connection reports an invalid certificate.
+  return tryTo(() => ({ 'dtask-trusts': blocks.map(serialOf).join(',') })) ?? {};
 }

@@ -2,14 +2,13 @@
 import { withValue } from './blobs/references.js';
 import type { Calls } from './calls.js';
 import { splitError } from './error-class.js';
-import { reasonOf } from './reasons.js';
 import { resultOf, valueOf } from './results.js';
 import { date } from './times.js';
 import type * as wire from './wire/schema.js';
 
 type Word<Enum> = Exclude<Enum, 'unspecified'>;
 export type TaskStatus = Word<wire.TaskStatus>;
-export type ExecutionStatus = Word<wire.ExecutionStatus>;
+export type ExecutionStatus = Word<wire.Execution['status']>;
 
 /** A task, and how it stands. */
 export interface TaskInfo {
@@ -39,7 +38,7 @@ export interface TaskInfo {
   /** While it is paused: since when, and why. */
   paused?: { since: Date; note: string };
   /** Why it is not running. */
-  wait?: { code: Word<wire.WaitCode>; message: string; until?: Date };
+  wait?: { code: Word<wire.Wait['code']>; message: string; until?: Date };
   lastRun?: RunInfo;
   /** How many runs it has had. */
   runs: number;
@@ -57,7 +56,7 @@ export interface TaskInfo {
 /** One occasion on which a task must reach an outcome. */
 export interface RunInfo {
   run: number;
-  cause: Word<wire.RunCause>;
+  cause: Word<wire.Run['cause']>;
   status: TaskStatus;
   /** Why it was skipped, or why it failed. */
   reason: string;
@@ -127,7 +126,7 @@ export async function taskInfo(calls: Calls, task: wire.Task, signal?: AbortSign
     ...dates({ at: task.at, nextRunAt: task.nextRunAt, finishedAt: task.finishedAt }),
     ...(task.paused && { paused: { since: date(task.paused.since), note: task.paused.note } }),
     ...(task.wait && { wait: waitInfo(task.wait) }),
-    ...(task.lastRun && { lastRun: await runInfo(calls, task.lastRun) }),
+    ...(task.lastRun && { lastRun: runInfo(task.lastRun) }),
     runs: task.runsCount,
     consecutiveFailures: task.consecutiveFailures,
     revision: task.revision,
@@ -136,12 +135,12 @@ export async function taskInfo(calls: Calls, task: wire.Task, signal?: AbortSign
   return withValue(info, 'input', () => valueOf(payload));
 }
 
-export async function runInfo(calls: Calls, run: wire.Run): Promise<RunInfo> {
+export function runInfo(run: wire.Run): RunInfo {
   return {
     run: run.run,
     cause: run.cause as RunInfo['cause'],
     status: run.status as TaskStatus,
-    reason: await reasonOf(calls, run),
+    reason: run.reason,
     attempts: run.attempts,
     scheduledFor: date(run.scheduledFor),
     ...dates({ startedAt: run.startedAt, finishedAt: run.finishedAt }),
@@ -172,19 +171,12 @@ export function progressInfo({ percent, note, data }: Progress<Uint8Array>): Pro
   return { percent, note, ...(data?.length && { data: valueOf(data) }) };
 }
 
-export async function stepInfo(calls: Calls, step: wire.StepState): Promise<StepInfo> {
-  const { status, after, taskId, executionId } = step;
-  return {
-    status: status as TaskStatus,
-    reason: await reasonOf(calls, step),
-    after,
-    taskId,
-    execution: executionId,
-  };
+export function stepInfo({ status, reason, after, taskId, executionId }: wire.StepState): StepInfo {
+  return { status: status as TaskStatus, reason, after, taskId, execution: executionId };
 }
 
 function waitInfo({ code, message, until }: wire.Wait): NonNullable<TaskInfo['wait']> {
-  return { code: code as Word<wire.WaitCode>, message, ...dates({ until }) };
+  return { code: code as Word<typeof code>, message, ...dates({ until }) };
 }
 
 /** Those that are known, as Dates. */

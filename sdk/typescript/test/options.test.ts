@@ -118,6 +118,8 @@ test('an option of another call is refused', async () => {
     [() => client.retry(id, untyped({ queue: 'other' })), /retry: unknown option queue/],
     [() => client.delete(id, untyped({ run: 3 })), /delete: unknown option run/],
     [() => client.list(untyped({ type: 'echo', id })).next(), /list: unknown option id/],
+    [() => client.list(untyped({ pageSize: 1 })).next(), /list: unknown option pageSize/],
+    [() => task('later', () => {}, untyped({ in: '1h' })), /task later: unknown option in/],
     [() => run(echo, 1, untyped({ priority: 1 })), /run: unknown option priority/],
     [() => steps().add('a', echo, 1, untyped({ name: 'First' })), /a step cannot have the option name/],
     [() => steps().add('a', echo, 1, untyped({ tags: { a: 'b' } })), /a step cannot have the option tags/],
@@ -137,20 +139,12 @@ test('a worker refuses an option of the wrong shape', () => {
 test('options that have an effect keep working, even where the types do not offer them', async () => {
   const tagged = task('echo', (value: number) => value, { tags: { team: 'shop' }, owner: 'shop' });
   assert.equal(await (await client.submit(steps().add('a', tagged, 1), undefined)).lastResult(), 1);
-  const { id } = await client.submit(
-    task('later', () => {}, untyped({ in: '1h' })),
-    undefined,
-  );
-  assert.ok((await client.get(id)).at! > new Date());
+  const { id } = await client.submit(echo, 1);
   assert.equal(
     await run(
       task('reads', async (_: void, context) => (await client.get(id, context)).id),
       undefined,
     ),
-    id,
-  );
-  assert.equal(
-    (await client.list(untyped({ orderBy: 'created_at desc', pageSize: 1 })).next()).value?.id,
     id,
   );
   new Client({ ...scheduler, middleware: [] }).close();

@@ -77,30 +77,29 @@ export async function* readJournal(
 ): AsyncGenerator<JournalChange, void> {
   checkOptions('journal', options, { run: true, ...CALL });
   const { run, signal } = options;
-  const changes = pages(`the journal of task ${taskId}`, async (pageToken) => {
-    const request = { taskId, run, pageToken, pageSize: 1_000 };
-    const page = await calls.ask(service.listJournal, request, { signal });
-    return { ...page, items: page.changes };
-  });
-  for await (const change of changes) {
-    const { at, name, kind, action, value, error, errorClass, dueAt, executionId, childId, type } = change;
-    const bytes = await calls.blobs.load(value, signal);
-    const rest = {
-      at: date(at),
-      name,
-      kind,
-      action,
-      ...(kind === 'step' ? splitStepError : splitError)(error, errorClass),
-      ...(dueAt !== undefined && { dueAt: date(dueAt) }),
-      ...(childId && { childId }),
-      ...(type && { type }),
-      execution: executionId,
-    };
-    yield withValue(rest, 'value', () => {
-      // A key such as `7` is text, although it looks like JSON.
-      if (kind === 'first' && value.length > 0) return Buffer.from(value).toString();
-      const isResult = action === 'succeeded' && (kind === 'child' || kind === 'compensation');
-      return isResult ? resultOf(bytes, { id: childId || `${name} of ${taskId}` }) : valueOf(bytes);
-    });
+  const request = { taskId, run, pageSize: 1_000 };
+  const all = pages(calls, `the journal of task ${taskId}`, service.listJournal, request, { signal });
+  for await (const { changes } of all) {
+    for (const change of changes) {
+      const { at, name, kind, action, value, error, errorClass, dueAt, executionId, childId, type } = change;
+      const bytes = await calls.blobs.load(value, signal);
+      const rest = {
+        at: date(at),
+        name,
+        kind,
+        action,
+        ...(kind === 'step' ? splitStepError : splitError)(error, errorClass),
+        ...(dueAt !== undefined && { dueAt: date(dueAt) }),
+        ...(childId && { childId }),
+        ...(type && { type }),
+        execution: executionId,
+      };
+      yield withValue(rest, 'value', () => {
+        // A key such as `7` is text, although it looks like JSON.
+        if (kind === 'first' && value.length > 0) return Buffer.from(value).toString();
+        const isResult = action === 'succeeded' && (kind === 'child' || kind === 'compensation');
+        return isResult ? resultOf(bytes, { id: childId || `${name} of ${taskId}` }) : valueOf(bytes);
+      });
+    }
   }
 }

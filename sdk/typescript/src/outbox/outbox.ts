@@ -2,7 +2,7 @@
 import { BROADCAST_MAX } from '../blobs/blobs.js';
 import { callsOf, sharedClient, submissionOf, type Client, type SubmitOptions } from '../client.js';
 import { hasSchema, nameOf, oneOff, refusal, type AnyType, type TypeOf } from '../drafts.js';
-import { DTaskError } from '../errors.js';
+import { DTaskError, advised } from '../errors.js';
 import type { Json } from '../json.js';
 import { checkOptions, type Known } from '../options.js';
 import { STEP_KEY, callerId, namespaceError, successorError, unnamedNamespace } from '../submit-checks.js';
@@ -199,7 +199,7 @@ export class Outbox {
     const taskId = namespace && !id.includes('/') && !isStepKey ? `${namespace}/${id}` : id;
     if (!isStepKey && !ID.test(taskId)) {
       const advice = 'use up to 128 letters, digits and . _ : -, starting with a letter or digit';
-      throw new DTaskError('FIELD_INVALID', `the id ${JSON.stringify(id)} is invalid`, [], undefined, advice);
+      throw advised('FIELD_INVALID', `the id ${JSON.stringify(id)} is invalid`, advice);
     }
     const place = { type: nameOf(type), name: 'input' };
     const draft = Object.assign(oneOff('submit', type, input, place, options), { id: taskId });

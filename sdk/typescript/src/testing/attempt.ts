@@ -20,7 +20,7 @@ import { millis, type Duration } from '../times.js';
 import { decode, encode, mayChange, serialize } from '../values.js';
 import { progressInfo, type Progress } from '../views.js';
 import type { Draft } from '../wire/message.js';
-import type { AttemptAssignment, AttemptOutcome, AttemptReport } from '../wire/schema.js';
+import { message, type AttemptAssignment, type AttemptOutcome, type AttemptReport } from '../wire/schema.js';
 import { Attempt, AttemptContext, type Halt } from '../worker/attempt.js';
 import { Capture, type CaptureOptions } from '../worker/capture.js';
 import { invoke } from '../worker/invoke.js';
@@ -31,6 +31,7 @@ import type { Writes } from '../worker/durable/writes.js';
 import { divertAll, isolated } from './isolation.js';
 import { MemoryCluster } from './memory-cluster.js';
 
+const ASSIGNMENT = message<AttemptAssignment>('AttemptAssignment');
 /** Every attempt has a higher one, as in a cluster. */
 let token = 0;
 export const nextToken = (): number => ++token;
@@ -137,7 +138,6 @@ export async function attempt<Input, Output, Parsed = Input>(
     },
   ]);
   const assignment = {
-    token: nextToken(),
     taskId,
     taskName: task.policies.name ?? taskId,
     run: options.run ?? 1,
@@ -146,7 +146,6 @@ export async function attempt<Input, Output, Parsed = Input>(
     payload,
     scheduledForUs: scheduledFor.getTime() * 1_000,
     runTimeoutMs: timeout,
-    step: '',
     queue: options.queue ?? task.policies.queue ?? '',
     tags: { ...(options.tags ?? task.policies.tags) },
     traceparent: options.traceparent ?? '',
@@ -154,11 +153,6 @@ export async function attempt<Input, Output, Parsed = Input>(
     timezone: options.timezone ?? '',
     saved: encode(options.saved, { type: task.type, name: 'saved' }),
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(before))),
-    journal: null,
-    storesErrorClass: true,
-    followsUnknownOutcome: false,
-    atMostOnce: false,
-    movedFromUs: 0,
   };
   const { report, saved } = await runAssignment(task, assignment, options);
   const { outcome, output, error, notRetryable, tail, againAfterMs, retryAfterMs, progress } = report;
@@ -179,7 +173,8 @@ export async function attempt<Input, Output, Parsed = Input>(
 /** Runs one attempt as a worker does. Returns its report, and the checkpoint for the next attempt. */
 export async function runAssignment(
   task: Runnable,
-  assignment: AttemptAssignment,
+  /** The fields that are left out have their default values. */
+  given: Partial<AttemptAssignment>,
   options: Pick<RunOptions, 'signal' | 'middleware' | 'store' | keyof CaptureOptions>,
   /** Receives the journal writes of a durable function. */
   writes?: Writes,
@@ -188,6 +183,9 @@ export async function runAssignment(
 ): Promise<{ report: Draft<AttemptReport>; saved: Uint8Array }> {
   const { signal, store = task.client && callsOf(task.client).blobs.store } = options;
   const blobs = new Blobs(store, 'client');
+  const capture = new Capture(options);
+  const defaults = ASSIGNMENT.decode(Buffer.alloc(0));
+  const assignment = { ...defaults, token: nextToken(), run: 1, storesErrorClass: true, ...given };
   const tried = new Attempt(assignment, 0, 0, 0);
   const done = new AbortController();
   const late = new Promise<never>((_, reject) => {
@@ -205,7 +203,6 @@ export async function runAssignment(
       () => {},
     );
   });
-  const capture = new Capture(options);
   const cluster = new MemoryCluster('a test without a scheduler');
   const substitute = cluster.answer.bind(cluster);
   // `check` may run inside an application, whose other requests must reach its cluster.
@@ -237,8 +234,7 @@ export async function run<Input, Output, Parsed = Input>(
   input: Input,
   given: RunOptions = {},
 ): Promise<Json<Output>> {
-  // The other options of an attempt work too, although the types do not offer them.
-  checkOptions('run', given, RUN, ['run', 'scheduledFor', 'timezone']);
+  checkOptions('run', given, RUN);
   const { retries = task.policies.retries ?? 3, taskId = 'test', ...options } = given;
   for (let number = 1, agains = 0; ; number++) {
     const tried = await attempt(task, input, { ...options, taskId, attempt: number });

@@ -101,10 +101,10 @@ export class Runner {
     const { spec } = job;
     if (spec.steps.length > 0) return this.#runSteps(job, upstreams);
     const retries = spec.maxRetries ?? (spec.delivery === 'at_most_once' ? 0 : RETRIES);
+    const task = this.tasks.get(spec.type)!;
     const assignment = assignmentOf(job, upstreams, step);
     for (let attempt = 1, agains = 0; ; attempt++) {
-      const next = { ...assignment, token: nextToken(), attempt };
-      const { report, saved } = await runAssignment(this.tasks.get(spec.type)!, next, this);
+      const { report, saved } = await runAssignment(task, { ...assignment, attempt }, this);
       job.reports.push(report);
       assignment.saved = saved;
       if (report.outcome === 'succeeded') return job.finish('succeeded');
@@ -148,7 +148,7 @@ function assignmentOf(
   { spec, createdAt }: Job,
   upstreams: Map<string, Job>,
   step: string,
-): AttemptAssignment {
+): Partial<AttemptAssignment> {
   const passed = [...upstreams].map(([name, { status, execution, output, error, errorClass }]) => {
     const ending =
       status === 'succeeded'
@@ -158,11 +158,8 @@ function assignmentOf(
   });
   const { id, name, type, payload, queue, tags, traceparent, tracestate } = spec;
   return {
-    token: 0,
     taskId: id,
     taskName: name || id,
-    run: 1,
-    attempt: 0,
     kind: type,
     payload,
     scheduledForUs: spec.at ?? createdAt * 1_000,
@@ -172,13 +169,6 @@ function assignmentOf(
     tags,
     traceparent,
     tracestate,
-    timezone: '',
-    saved: new Uint8Array(),
     upstreams: Buffer.from(JSON.stringify(Object.fromEntries(passed))),
-    journal: null,
-    storesErrorClass: true,
-    followsUnknownOutcome: false,
-    atMostOnce: false,
-    movedFromUs: 0,
   };
 }

@@ -7,6 +7,7 @@ import { ChildProcess } from 'node:child_process';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptions } from 'node:util';
 import type { Worker as Thread } from 'node:worker_threads';
+import { tryTo } from '../try-to.js';
 import type { Attempt } from './attempt.js';
 import { MARKER, nextThreadMarker, type Children } from './children.js';
 import type { Rivals } from './durable/rivals.js';
@@ -55,31 +56,25 @@ const installed = new Map<() => unknown, (() => void)[]>();
 /** True while a wrapped method prints, because an application's own wrapper may call another method. */
 let isPrinting = false;
 
-export function checkCapture({ catchUnhandled = 'all' }: CaptureOptions): void {
-  if (catchUnhandled === false || catchUnhandled === 'all') return;
-  throw new TypeError(
-    `catchUnhandled cannot be ${inspect(catchUnhandled)}; remove the option, because the default, 'all', ` +
-      "catches a handler's unhandled errors and keeps its subprocesses from running beside its retry",
-  );
-}
-
 /** What one worker captures. */
 export class Capture {
   readonly console: boolean;
   readonly errors: boolean;
   /** The async context in which the worker was started. */
   #root: AsyncResource | undefined;
-  readonly #options: CaptureOptions;
 
-  constructor(options: CaptureOptions) {
-    const { captureConsole = true, catchUnhandled = 'all' } = options;
-    this.#options = options;
+  constructor({ captureConsole = true, catchUnhandled = 'all' }: CaptureOptions) {
+    if (catchUnhandled !== false && catchUnhandled !== 'all') {
+      throw new TypeError(
+        `catchUnhandled cannot be ${inspect(catchUnhandled)}; remove the option, because the default, 'all', ` +
+          "catches a handler's unhandled errors and keeps its subprocesses from running beside its retry",
+      );
+    }
     this.console = captureConsole;
     this.errors = catchUnhandled === 'all';
   }
 
   open(): void {
-    checkCapture(this.#options);
     this.#root = new AsyncResource('DTaskWorker');
     if (!this.console && !this.errors) return;
     if (this.console) install(hookConsole);
@@ -285,12 +280,8 @@ function marked(options: SpawnOptions, children: Children | undefined): SpawnOpt
 
 /** The object whose `spawn` every synchronous function of `child_process` calls. No public API leads to it. */
 function syncSpawner(): object {
-  try {
-    return (process as unknown as { binding(name: string): object }).binding('spawn_sync');
-  } catch {
-    // Node's permission model forbids the call.
-    return {};
-  }
+  // Node's permission model forbids the call.
+  return tryTo(() => (process as unknown as { binding(name: string): object }).binding('spawn_sync')) ?? {};
 }
 
 /** Replaces a method. Returns a function that undoes this, unless the method has been replaced again. */

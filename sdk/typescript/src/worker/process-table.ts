@@ -3,6 +3,7 @@
 // A subprocess is recognized by an environment variable that it inherits, because an orphan no longer has
 // the worker as its ancestor. A process in another session, such as a daemon, is never selected.
 import { opendirSync, readFileSync, readdirSync, readlinkSync } from 'node:fs';
+import { tryTo } from '../try-to.js';
 
 /** Selects processes together with their descendants. */
 export interface Selection {
@@ -20,11 +21,7 @@ export interface Selection {
 
 /** The id of a process's session, or `undefined` if /proc is missing or belongs to another PID namespace. */
 export function sessionOf(pid: number): number | undefined {
-  try {
-    return readlinkSync('/proc/self') === String(process.pid) ? statusOf(pid)?.session : undefined;
-  } catch {
-    return undefined;
-  }
+  return tryTo(() => readlinkSync('/proc/self')) === String(process.pid) ? statusOf(pid)?.session : undefined;
 }
 
 /** The ids of the selected processes that are alive. */
@@ -64,25 +61,19 @@ export function killProcesses(selection: Selection): void {
 
 /** Returns false if the process has exited or belongs to another user. */
 export function signal(pid: number, name: NodeJS.Signals): boolean {
-  try {
-    return process.kill(pid, name);
-  } catch {
-    return false;
-  }
+  return tryTo(() => process.kill(pid, name)) ?? false;
 }
 
 /** The kernel's id for the thread that this process has started last. */
 export function newestThread(): number | undefined {
-  try {
+  return tryTo(() => {
     // Ids wrap around, but the kernel lists threads by age. `readdirSync` would sort them.
     const threads = opendirSync('/proc/self/task');
     let newest;
     for (let entry; (entry = threads.readSync());) newest = Number(entry.name);
     threads.closeSync();
     return newest;
-  } catch {
-    return undefined;
-  }
+  });
 }
 
 /** A number that orders processes and threads by their start. It is 0 for one that has exited. */
@@ -111,9 +102,5 @@ function statusOf(
 
 /** Returns an empty string if the process has exited or belongs to another user. */
 function read(pid: number, file: string): string {
-  try {
-    return readFileSync(`/proc/${pid}/${file}`, 'latin1');
-  } catch {
-    return '';
-  }
+  return tryTo(() => readFileSync(`/proc/${pid}/${file}`, 'latin1')) ?? '';
 }

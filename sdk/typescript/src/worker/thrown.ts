@@ -3,12 +3,13 @@ import { inspect } from 'node:util';
 import { brandOf, isInstance } from '../classes.js';
 import { isPlainClass } from '../error-class.js';
 import type { RetryRules } from '../task.js';
+import { tryTo } from '../try-to.js';
 import { verdictOf } from './verdict.js';
 
 const FRAME = /\n +at .*:\d+:\d+\)?/g;
 /** The modules between the worker and a handler. Their stack frames would only lengthen the log. */
 const PLUMBING =
-  /[\\/]dtask[\\/]dist[\\/](worker[\\/](invoke|scope|capture|replay([\\/][\w-]+)?)|middleware)\.js:/;
+  /[\\/]dtask[\\/]dist[\\/](worker[\\/](invoke|scope|capture|durable[\\/][\w-]+)|middleware)\.js:/;
 /** The cluster cuts a class at a control character and at 255 bytes. A name that this matches is kept whole. */
 const STORABLE = /^([ -~]{64,255}|\P{Cc}{0,63})/u;
 
@@ -61,13 +62,4 @@ function classOf(error: unknown): string | undefined {
   if (!isError(error)) return undefined;
   if (Object.hasOwn(error, 'name') && !isPlainClass(error.name)) return String(error.name);
   return brandOf(error.constructor) ?? String(error.constructor.name);
-}
-
-/** Returns `undefined` if `read` throws. */
-export function tryTo<Result>(read: () => Result): Result | undefined {
-  try {
-    return read();
-  } catch {
-    return undefined;
-  }
 }

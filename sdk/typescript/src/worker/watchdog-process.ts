@@ -2,6 +2,7 @@
 import { Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { tryTo } from '../try-to.js';
 import { now } from './clock.js';
 import type { Heir } from './heir.js';
 import { findProcesses, killProcesses, sessionOf, signal } from './process-table.js';
@@ -31,22 +32,14 @@ const pipe = new Socket({ fd: 3 }).on('close', () => void bury());
 createInterface({ input: pipe })
   .on('error', () => {})
   .on('line', (line) => {
-    const word = parse(line);
+    // The last line is incomplete if the worker exited while writing it.
+    const word: Word = tryTo(() => JSON.parse(line)) ?? {};
     if (word.until !== undefined) watch(word.until ?? Infinity);
     heir = word.heir ?? heir;
     if (word.report) reports.push(word.report);
     isSettled ||= word.isSettled === true;
   });
 pipe.write('!');
-
-/** The last line is incomplete if the worker exited while writing it. */
-function parse(line: string): Word {
-  try {
-    return JSON.parse(line) as Word;
-  } catch {
-    return {};
-  }
-}
 
 function watch(moment: number): void {
   until = moment;

@@ -15,7 +15,7 @@ import type { AttemptAssignment, AttemptOutcome, LeaderToWorker, WorkerHello } f
 import type { Draft } from '../wire/message.js';
 import { AttemptContext, type Attempt } from './attempt.js';
 import { Attempts, type Arrival } from './attempts.js';
-import { Capture, checkCapture, exitProcess } from './capture.js';
+import { Capture, exitProcess } from './capture.js';
 import { now } from './clock.js';
 import { invoke } from './invoke.js';
 import { Link, type Speaker } from './link.js';
@@ -114,7 +114,6 @@ export class Worker {
     this.#calls = new Calls(cluster, new Blobs(options.store, 'worker'));
     this.#outbox = options.outbox;
     this.#middleware = checkMiddleware(options.middleware);
-    checkCapture(options);
     this.#capture = new Capture(options);
     this.#tasks = new Map(options.tasks.map((task) => [task.type, task]));
     if (this.#tasks.size < options.tasks.length)

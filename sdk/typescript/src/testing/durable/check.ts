@@ -7,12 +7,11 @@ import type { Middleware } from '../../middleware.js';
 import { checkOptions, type Known } from '../../options.js';
 import { pages } from '../../pages.js';
 import type { Runnable } from '../../task.js';
-import { TaskService as service, message } from '../../wire/schema.js';
+import { TaskService as service } from '../../wire/schema.js';
 import type { AttemptAssignment, JournalEntry, Run, Task, TaskStatus } from '../../wire/schema.js';
 import { Writes, type Write } from '../../worker/durable/writes.js';
-import { nextToken, runAssignment, type RunOptions } from '../attempt.js';
+import { runAssignment, type RunOptions } from '../attempt.js';
 
-const ASSIGNMENT = message<AttemptAssignment>('AttemptAssignment');
 const UNFINISHED: TaskStatus[] = ['waiting', 'ready', 'running'];
 /** The actions of a journal's rows that are also the states of its entries. */
 const SETTLED = ['succeeded', 'failed', 'timed_out', 'cancelled', 'oversized', 'reset'];
@@ -80,65 +79,59 @@ export async function check(options: CheckOptions): Promise<Checked> {
 }
 
 async function* unfinishedRuns(calls: Calls, type: string): AsyncGenerator<[Task, Run]> {
-  const tasks = pages(`the tasks of type ${type}`, async (pageToken) => {
-    const page = await calls.ask(service.listTasks, {
-      type,
-      status: UNFINISHED,
-      view: 'full',
-      pageSize,
-      pageToken,
-    });
-    return { ...page, items: page.tasks };
-  });
-  for await (const task of tasks) {
-    if (!task.durable || !task.lastRun) continue;
-    const all = async (pageToken: string) => {
-      const page = await calls.ask(service.listRuns, { taskId: task.id, pageSize, pageToken });
-      return { ...page, items: page.runs };
-    };
-    for await (const run of task.runsCount > 1 ? pages(`the runs of task ${task.id}`, all) : [task.lastRun]) {
-      if (UNFINISHED.includes(run.status)) yield [task, run];
+  const request = { type, status: UNFINISHED, view: 'full' as const, pageSize };
+  for await (const { tasks } of pages(calls, `the tasks of type ${type}`, service.listTasks, request)) {
+    for (const task of tasks) {
+      if (!task.durable || !task.lastRun) continue;
+      const ask = { taskId: task.id, pageSize };
+      const all = pages(calls, `the runs of task ${task.id}`, service.listRuns, ask);
+      for await (const { runs } of task.runsCount > 1 ? all : [{ runs: [task.lastRun] }]) {
+        for (const run of runs) if (UNFINISHED.includes(run.status)) yield [task, run];
+      }
     }
   }
 }
 
 /** Rebuilds a journal from its changes. Returns nothing if the run is ending, because it is never replayed. */
 async function journalOf(calls: Calls, taskId: string, run: number): Promise<JournalEntry[] | undefined> {
-  const changes = pages(`the journal of task ${taskId}`, async (pageToken) => {
-    const page = await calls.ask(service.listJournal, { taskId, run, pageSize, pageToken });
-    return { ...page, items: page.changes };
-  });
+  const all = pages(calls, `the journal of task ${taskId}`, service.listJournal, { taskId, run, pageSize });
   const entries = new Map<string, JournalEntry>();
-  for await (const { name, kind, action, value, error, errorClass, childId, ...change } of changes) {
-    if (action === 'ending') return undefined;
-    if (action === 'forgotten') {
-      for (const key of entries.keys()) if (key.startsWith(`${name}/`)) entries.delete(key);
-    } else if (action === 'waiting' || SETTLED.includes(action)) {
-      const state = action === 'waiting' ? 'pending' : action;
-      const hasError = state === 'failed' || state === 'cancelled';
-      const recorded = hasError ? Buffer.from(kind === 'child' ? `${childId}\n${error}` : error) : value;
-      const earlier = entries.get(name);
-      const fingerprint = change.fingerprint || earlier?.fingerprint;
-      const childNumber = change.childNumber || earlier?.childNumber;
-      entries.set(name, {
-        name,
-        kind,
-        state,
-        value: recorded,
-        errorClass,
-        fingerprint,
-        childNumber,
-      } as JournalEntry);
+  for await (const { changes } of all) {
+    for (const { name, kind, action, value, error, errorClass, childId, ...change } of changes) {
+      if (action === 'ending') return undefined;
+      if (action === 'forgotten') {
+        for (const key of entries.keys()) if (key.startsWith(`${name}/`)) entries.delete(key);
+      } else if (action === 'waiting' || SETTLED.includes(action)) {
+        const state = action === 'waiting' ? 'pending' : action;
+        const hasError = state === 'failed' || state === 'cancelled';
+        const recorded = hasError ? Buffer.from(kind === 'child' ? `${childId}\n${error}` : error) : value;
+        const earlier = entries.get(name);
+        const fingerprint = change.fingerprint || earlier?.fingerprint;
+        const childNumber = change.childNumber || earlier?.childNumber;
+        entries.set(name, {
+          name,
+          kind,
+          state,
+          value: recorded,
+          errorClass,
+          fingerprint,
+          childNumber,
+        } as JournalEntry);
+      }
     }
   }
   return [...entries.values()];
 }
 
-function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAssignment {
+function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): Partial<AttemptAssignment> {
   const { id, name, type, payload, queue, tags } = task;
   return {
-    ...ASSIGNMENT.decode(ASSIGNMENT.encode({ taskId: id, taskName: name, kind: type, payload, queue, tags })),
-    token: nextToken(),
+    taskId: id,
+    taskName: name,
+    kind: type,
+    payload,
+    queue,
+    tags,
     run: run.run,
     attempt: run.attempts + 1,
     scheduledForUs: run.scheduledFor,
@@ -149,7 +142,6 @@ function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAss
       keyRun: 0,
       acceptsHeldEntries: true,
     },
-    storesErrorClass: true,
     movedFromUs: run.movedFrom ?? 0,
   };
 }
@@ -157,7 +149,7 @@ function assignmentOf(task: Task, run: Run, entries: JournalEntry[]): AttemptAss
 /** Replays up to the first new step or write. Returns the errors that keep the function from getting there. */
 async function replay(
   code: Runnable,
-  assignment: AttemptAssignment,
+  assignment: Partial<AttemptAssignment>,
   options: Pick<RunOptions, 'middleware' | 'store'>,
 ): Promise<string[]> {
   const refusals = new Set<string>();

@@ -1,6 +1,7 @@
 // Reads the arguments of `step` and `loop`, and refuses a body that could get data without a replay comparing it.
 import type { Declared } from '../../durable/declared.js';
-import { describeThrown, tryTo } from '../thrown.js';
+import { tryTo } from '../../try-to.js';
+import { describeThrown } from '../thrown.js';
 import type { Engine } from './engine.js';
 import { exactText } from './exact-text.js';
 import { ofBody } from './fingerprint.js';

@@ -2,6 +2,7 @@
 // hash of a task's type in 16 bits, followed by one of the input in 32. An unknown part is 0.
 import { createHash, hash, type Hash } from 'node:crypto';
 import { types } from 'node:util';
+import { tryTo } from '../../try-to.js';
 
 const TYPE_UNIT = 2 ** 32;
 /** A step or a loop has this in place of a type. Release 0.4.0 stored 0 there. */
@@ -9,12 +10,8 @@ const BODY_TYPE = 0xffff;
 
 /** The fingerprint of the bytes that `encode` returns, or 0 if it returns none or throws. */
 export function ofEncoded(encode: () => Uint8Array | string | undefined): number {
-  try {
-    const bytes = encode();
-    return bytes === undefined ? 0 : leading(createHash('sha256').update(bytes), 4);
-  } catch {
-    return 0;
-  }
+  const bytes = tryTo(encode);
+  return bytes === undefined ? 0 : leading(createHash('sha256').update(bytes), 4);
 }
 
 export function ofTask(type: string, payload: () => Uint8Array | undefined): number {
