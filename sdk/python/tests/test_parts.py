@@ -28,7 +28,7 @@ def test_full_memory_takes_old_tokens_for_seen() -> None:
 def test_tail_says_how_much_is_not_there() -> None:
     output = Output()
     for _ in range(300):
-        output.write("x" * 999 + "\n")
+        output.write_bytes(b"x" * 999 + b"\n")
     tail = output.tail()
     notice, _, rest = tail.partition(b"\n")
     assert len(tail) == TAIL_BYTES_MAX
@@ -37,11 +37,11 @@ def test_tail_says_how_much_is_not_there() -> None:
 
 def test_reader_gets_everything_from_its_offset_on() -> None:
     output = Output()
-    output.write("hello world")
+    output.write_bytes(b"hello world")
     output.reader = 6
     assert output.next_piece() == (6, b"world")
     assert output.next_piece() is None
-    output.write("!" * 200_000)
+    output.write_bytes(b"!" * 200_000)
     pieces = []
     while piece := output.next_piece():
         pieces.append(piece)
@@ -50,7 +50,7 @@ def test_reader_gets_everything_from_its_offset_on() -> None:
 
 def test_reader_of_what_is_gone_is_told_where_the_rest_begins() -> None:
     output = Output()
-    output.write("x" * 3 * TAIL_BYTES_MAX)
+    output.write_bytes(b"x" * 3 * TAIL_BYTES_MAX)
     output.reader = 0
     offset, data = output.next_piece() or (0, b"")
     assert offset == 2 * TAIL_BYTES_MAX and data

@@ -10,6 +10,7 @@ from ipaddress import IPv4Address
 from typing import Annotated, Any, Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 
+import decoding
 import pytest
 from pydantic import (
     AliasChoices,
@@ -101,7 +102,7 @@ RENAMED = Renamed.model_validate({"written": 1, "in": [2], "b": 3})
     ],
 )
 def test_value_arrives_equal(annotation: Any, value: Any) -> None:
-    assert values.read(annotation, values.from_json(values.to_json(value))) == value
+    assert decoding.read(annotation, values.from_json(values.to_json(value))) == value
 
 
 def test_payload_uses_aliases_and_leaves_out_computed_fields() -> None:
@@ -180,12 +181,12 @@ def test_values_are_not_lost_to_exclusions_aliases_or_unions() -> None:
     with pytest.raises(TypeError, match="Refund.approved has exclude=True"):
         values.to_json(Order(refunds=[Refund(approved=True)]))
     assert values.to_json(Order(refunds=[Refund()])) == b'{"refunds":[{}]}'
-    assert values.read(Page, json.loads(values.to_json(Page(N=5)))).size == 5
-    assert values.read(Order | Note, {"text": "a"}) == Note("a")
-    assert values.read(Order | dict[str, str], {"text": "a"}) == {"text": "a"}
-    assert values.read(Order | dict[str, Any], {"refunds": []}) == Order()
-    assert values.read(Order | int, {"added_later": 1}) == Order()
-    assert values.read(dict[Annotated[int, "id"], str], {"1": "a"}) == {1: "a"}
+    assert decoding.read(Page, json.loads(values.to_json(Page(N=5)))).size == 5
+    assert decoding.read(Order | Note, {"text": "a"}) == Note("a")
+    assert decoding.read(Order | dict[str, str], {"text": "a"}) == {"text": "a"}
+    assert decoding.read(Order | dict[str, Any], {"refunds": []}) == Order()
+    assert decoding.read(Order | int, {"added_later": 1}) == Order()
+    assert decoding.read(dict[Annotated[int, "id"], str], {"1": "a"}) == {1: "a"}
 
 
 class Cat(BaseModel):

@@ -14,6 +14,7 @@ import typing
 import uuid
 from typing import Any, Literal, NamedTuple
 
+import decoding
 import pydantic
 import pytest
 from hypothesis import HealthCheck, assume, given, settings
@@ -293,5 +294,5 @@ def test_value_that_0_2_0_has_stored_is_read(released, case, data):
     stored = or_none(lambda: values.from_json(released.to_json(value)))
     assume(stored)
     if case.clear or or_none(lambda: released.read(case.annotation, stored[0])):
-        read = values.read(case.annotation, stored[0])
+        read = decoding.read(case.annotation, stored[0])
         assert fingerprint(read) == fingerprint(value) or not case.clear

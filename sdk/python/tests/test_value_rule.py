@@ -14,11 +14,11 @@ from typing import Any, Generic, Literal, NamedTuple, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import decoding
 import pydantic
 import pytest
 
 import dtask
-from dtask import values
 from dtask.testing import capture, run
 
 T = TypeVar("T")
@@ -319,8 +319,8 @@ def test_time_zone_arrives(moment, fold):
 
 
 def test_forms_of_other_languages_choose_the_same_member_as_in_0_2_0():
-    assert values.read(datetime | str, "2027-01-02T00:00:00.000Z") == datetime(2027, 1, 2, tzinfo=timezone.utc)
-    assert values.read(Reasoned | dict, {"cents": 1}) == Reasoned(1)
+    assert decoding.read(datetime | str, "2027-01-02T00:00:00.000Z") == datetime(2027, 1, 2, tzinfo=timezone.utc)
+    assert decoding.read(Reasoned | dict, {"cents": 1}) == Reasoned(1)
 
 
 def test_int_for_a_float_is_a_float_unless_exact():

@@ -8,6 +8,7 @@ import pathlib
 import uuid
 from typing import Any, Literal
 
+import decoding
 import pytest
 from dtask import values
 from typing_extensions import NotRequired, TypedDict
@@ -70,7 +71,7 @@ SAMPLES: list[tuple[Any, Any]] = [
 
 @pytest.mark.parametrize(("annotation", "value"), SAMPLES)
 def test_value_comes_back_as_it_was(annotation: Any, value: Any) -> None:
-    back = values.read(annotation, values.from_json(values.to_json(value)))
+    back = decoding.read(annotation, values.from_json(values.to_json(value)))
     assert back == value and type(back) is type(value)
 
 
@@ -92,12 +93,12 @@ def test_value_comes_back_as_it_was(annotation: Any, value: Any) -> None:
 )
 def test_wrong_value_is_refused_with_its_place(annotation: Any, value: Any, said: str) -> None:
     with pytest.raises(values.WrongValue) as error:
-        values.read(annotation, value)
+        decoding.read(annotation, value)
     assert said in str(error.value)
 
 
 def test_time_with_a_z_is_utc() -> None:
-    assert values.read(dt.datetime, "2026-03-01T09:00:00Z") == dt.datetime(2026, 3, 1, 9, tzinfo=UTC)
+    assert decoding.read(dt.datetime, "2026-03-01T09:00:00Z") == dt.datetime(2026, 3, 1, 9, tzinfo=UTC)
 
 
 @pytest.mark.parametrize("value", [object(), float("nan"), {1: object()}])
@@ -108,4 +109,4 @@ def test_what_has_no_json_form_is_refused(value: object) -> None:
 
 def test_type_that_json_cannot_carry_is_refused_before_any_value() -> None:
     with pytest.raises(TypeError, match="use a dataclass"):
-        values.reader(type("Socket", (), {}))
+        decoding.reader(type("Socket", (), {}))

@@ -5,28 +5,12 @@ value arrives equal and of the same type, and `changes` finds out how it would n
 any kind of worker has stored.
 """
 
-from typing import Any
-
 from dtask.errors import ValueRefused
 from dtask.values.changes import changes
-from dtask.values.codecs import Codecs, Scope
 from dtask.values.forms import Reader, WrongValue, from_json, is_json, to_json
 from dtask.values.results import from_result, from_stored, text_of
 
-__all__ = [
-    "Reader", "WrongValue", "from_json", "from_result", "from_stored", "read", "reader", "text_of", "to_json",
-    "to_unknown_reader",
-]  # fmt: skip
-
-
-def reader(annotation: Any) -> Reader:
-    """Returns a function that turns a JSON value into this type. Raises TypeError if JSON cannot carry the type."""
-    return Codecs().of(annotation, Scope()).read
-
-
-def read(annotation: Any, value: Any) -> Any:
-    """Turns `value`, which came out of JSON, into the type that `annotation` names."""
-    return reader(annotation)(value)
+__all__ = ["Reader", "WrongValue", "from_json", "from_result", "from_stored", "text_of", "to_json", "to_unknown_reader"]
 
 
 def to_unknown_reader(value: object, name: str, advice: str) -> bytes:

@@ -160,21 +160,10 @@ def _is_hashable(value: Any) -> bool:
 def _of_one_class(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change]:
     if isinstance(sent, enum.Enum):
         yield Change(path, f"{sent!r} would arrive as {got!r}")
-    elif _is_model(sent):
-        if (id(sent), id(got)) in seen:
-            return
-        seen.add((id(sent), id(got)))
-        yield from _attributes(sent, got, seen, [*_field_names(sent), *(sent.__pydantic_private__ or ())], path)
-    elif dataclasses.is_dataclass(sent):
-        if (id(sent), id(got)) in seen:
-            return
-        seen.add((id(sent), id(got)))
-        fields = _field_names(sent)
-        yield from _attributes(sent, got, seen, fields, path)
-        for name, held in getattr(sent, "__dict__", {}).items():
-            is_derived = name.startswith("__") or isinstance(getattr(type(sent), name, None), cached_property)
-            if name not in fields and not is_derived and any(changes(held, getattr(got, name, ...), seen)):
-                yield Change(path + step_to(name), "this attribute would not arrive; make it a field")
+    elif _is_model(sent) or dataclasses.is_dataclass(sent):
+        if (id(sent), id(got)) not in seen:
+            seen.add((id(sent), id(got)))
+            yield from _attributes(sent, got, seen, path)
     elif isinstance(sent, (datetime.datetime, datetime.time)) and _zone_name(sent) != _zone_name(got):
         fix = "convert it to UTC (only the ZoneInfo of a datetime outside a Pydantic model is kept)"
         yield Change(path, f"it would arrive without its time zone {_zone_name(sent)}; {fix}")
@@ -182,9 +171,15 @@ def _of_one_class(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change
         yield Change(path, f"{shown(sent)} would arrive as {shown(got)}")
 
 
-def _attributes(sent: Any, got: Any, seen: Seen, names: list[str], path: str) -> Iterator[Change]:
-    for name in names:
+def _attributes(sent: Any, got: Any, seen: Seen, path: str) -> Iterator[Change]:
+    """Compares two instances of one model or dataclass."""
+    is_model, fields = _is_model(sent), _field_names(sent)
+    for name in [*fields, *(sent.__pydantic_private__ or ())] if is_model else fields:
         yield from changes(getattr(sent, name, None), getattr(got, name, None), seen, path + step_to(name))
+    for name, held in () if is_model else getattr(sent, "__dict__", {}).items():
+        is_derived = name.startswith("__") or isinstance(getattr(type(sent), name, None), cached_property)
+        if name not in fields and not is_derived and any(changes(held, getattr(got, name, ...), seen)):
+            yield Change(path + step_to(name), "this attribute would not arrive; make it a field")
 
 
 def _zone_name(value: datetime.datetime | datetime.time) -> str | None:

@@ -103,9 +103,7 @@ class Attempt:
 
     def write(self, text: str) -> None:
         """Adds to its log; from any thread."""
-        if self.output is None:
-            self.output = Output()
-        self.output.write(text)
+        self.write_bytes(text.encode(errors="replace"))
 
     def count_wait(self, change: int) -> None:
         self.waits += change

@@ -24,9 +24,6 @@ class Output:
         self._kept = bytearray()
         self._lock = threading.Lock()
 
-    def write(self, text: str) -> None:
-        self.write_bytes(text.encode(errors="replace"))
-
     def write_bytes(self, data: bytes) -> None:
         if forks.is_child:
             # Nothing reads this copy, and another thread may have held its lock at the fork.
