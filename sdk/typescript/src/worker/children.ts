@@ -115,24 +115,21 @@ export class Children {
   /**
    * Terminates the threads, and sends the subprocesses SIGTERM and then SIGKILL once `isOverdue` is true.
    * Cleanup is left alone until then. With `step`, it ends only the children of that step.
-   * If it kills something that the handler may be waiting for, it calls `onKill` before that can resume.
+   * Resolves to true if it had to send SIGKILL, before a handler that waits for one of them can resume.
    */
-  async stop(
-    isOverdue: () => boolean,
-    { onKill, step }: { onKill?: () => void; step?: number | undefined },
-  ): Promise<void> {
+  async stop(isOverdue: () => boolean, step?: number): Promise<boolean> {
     // Reading /proc blocks the event loop, so it is left until the direct children have exited.
     const isDone = () =>
       ![...this.#running].some(matching(true, step)) &&
       findProcesses(this.#select([], true, step)).length === 0;
-    if (isDone()) return;
+    if (isDone()) return false;
     this.#kill('SIGTERM', step);
     while (!isOverdue()) {
       await sleep(POLL_INTERVAL);
-      if (isDone()) return;
+      if (isDone()) return false;
     }
     this.#kill('SIGKILL', step);
-    onKill?.();
+    return true;
   }
 
   /** Call this after `stop` if the attempt continues, because other processes may get the same ids. */

@@ -134,7 +134,7 @@ export class Scope implements Owner {
     this.#held?.forEach((it) => this.#watch(it));
     for (let isLast = false; ; isLast = isWaiting()) {
       // This is repeated after each wait, because the work may have started others in the meantime.
-      await this.#children?.stop(() => now() >= end(STOP_GRACE), { step });
+      await this.#children?.stop(() => now() >= end(STOP_GRACE), step);
       if (isLast || !isWaiting()) break;
       while (isWaiting() && !givesUp()) await shared(() => this.#pause());
     }

@@ -505,5 +505,8 @@ export class Worker {
 /** Kills the subprocesses and threads of an overdue attempt, if it has started any. */
 function killChildren(attempt: Attempt): Promise<void> | undefined {
   if (!attempt.scope?.hasChildren) return undefined;
-  return attempt.scope.children.stop(() => true, { onKill: () => attempt.allowCleanup(now()) });
+  // A kill reads /proc and blocks the event loop. The grace period begins after the kills for all overdue attempts,
+  // because no handler can use it sooner.
+  const stopped = attempt.scope.children.stop(() => true);
+  return stopped.then((hasKilled) => (hasKilled ? attempt.allowCleanup(now()) : undefined));
 }
