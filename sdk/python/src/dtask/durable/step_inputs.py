@@ -6,6 +6,7 @@ must therefore be the same in every process, version of Python and release of th
 
 from __future__ import annotations
 
+import json
 import marshal
 from collections import defaultdict, deque
 from collections.abc import Callable, KeysView, Mapping, Sequence, ValuesView
@@ -33,7 +34,7 @@ from dtask.durable.entry_identity import of_body
 from dtask.durable.outside import Outside
 from dtask.middleware import signature_of
 from dtask.spec import Call
-from dtask.values.forms import JSON_SCALARS, compact_encoder, is_pydantic, plain
+from dtask.values.forms import JSON_SCALARS, is_pydantic, plain
 
 # JSON writes these as strings, numbers or objects, so they get a tag.
 _TAGGED = (Decimal, UUID, date, time, timedelta, PurePath, bytes, bytearray)
@@ -43,7 +44,7 @@ _METHODS = (MethodType, BuiltinMethodType, MethodWrapperType)
 _FUNCTIONS = (FunctionType, MethodDescriptorType, partial, type, *_METHODS)
 # Pydantic keeps the rest of a model's data in these.
 _MODEL_DATA = ("__pydantic_extra__", "__pydantic_private__")
-_text = compact_encoder(sort_keys=True)
+_text = json.JSONEncoder(sort_keys=True, check_circular=False, separators=(",", ":")).encode
 
 
 class Refused(Exception):

@@ -213,18 +213,7 @@ def _form(value: Any) -> Any:
     return _writer(kind)(value)
 
 
-def compact_encoder(**options: Any) -> Callable[[Any], str]:
-    """Like `JSONEncoder.encode`, but it creates the C encoder only once, which halves the time for a small value."""
-    # A cycle ends in a RecursionError, which costs less than a check at every level.
-    it = json.JSONEncoder(check_circular=False, separators=(",", ":"), **options)
-    module: Any = json.encoder
-    try:
-        quote = module.encode_basestring_ascii if it.ensure_ascii else module.encode_basestring
-        chunks = module.c_make_encoder(None, it.default, quote, None, ":", ",", it.sort_keys, False, it.allow_nan)
-    except (AttributeError, TypeError):
-        # These functions are not documented, so an interpreter may lack them.
-        return it.encode
-    return lambda value: "".join(chunks(value, 0))
-
-
-text = compact_encoder(default=_form, ensure_ascii=False, allow_nan=False)
+# A cycle ends in a RecursionError, which costs less than a check at every level.
+text = json.JSONEncoder(
+    default=_form, ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":")
+).encode
