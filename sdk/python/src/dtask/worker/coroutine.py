@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Generator
+from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
@@ -24,7 +25,9 @@ class Killable(Generic[T]):
         value: Any = None
         while True:
             if self.killed:
-                _close(coroutine)
+                # The coroutine may resist even this. It is never resumed.
+                with suppress(BaseException):
+                    coroutine.close()
                 raise asyncio.CancelledError("killed")
             try:
                 waits_for = coroutine.send(value) if thrown is None else coroutine.throw(thrown)
@@ -35,11 +38,3 @@ class Killable(Generic[T]):
                 value = yield waits_for
             except BaseException as error:
                 thrown = error
-
-
-def _close(coroutine: Coroutine[Any, Any, Any]) -> None:
-    try:
-        coroutine.close()
-    except BaseException:
-        # It clings to life even now; nobody goes on with it.
-        pass

@@ -16,6 +16,7 @@ from dtask.durable.replay import Commit
 from dtask.durable.signature import DurableSignature
 from dtask.errors import Suspended
 from dtask.task import Ending, Signature
+from dtask.v1.worker_pb2 import AttemptAssignment
 from dtask.worker import failures, forks, lease, log, spawned, watchdog
 from dtask.worker.attempts import Attempt, describe
 from dtask.worker.coroutine import Killable
@@ -58,25 +59,26 @@ class Handlers:
         self._streams = log.Streams()
         spawned.install(it.function for it in tasks.values())
 
-    def start(self, attempt: Attempt) -> None:
-        assignment = attempt.assignment
-        signature = self._tasks.get(assignment.kind)
-        if signature is None:
-            ending = Ending(False, error=f"this worker has no handler for task type {assignment.kind!r}")
-            self._loop.call_soon(self._ended, attempt, ending)
-            return
+    def refusal(self, assignment: AttemptAssignment) -> Ending | None:
+        """The ending of an attempt whose handler must not run."""
+        if (signature := self._tasks.get(kind := assignment.kind)) is None:
+            return Ending(False, error=f"this worker has no handler for task type {kind!r}")
         if assignment.follows_unknown_outcome and signature.is_at_most_once:
-            error = _OUTCOME_UNKNOWN.format(assignment.kind)
-            self._loop.call_soon(self._ended, attempt, Ending(False, error=error, retryable=False))
-            return
+            return Ending(False, error=_OUTCOME_UNKNOWN.format(kind), retryable=False)
         if signature.is_durable != assignment.HasField("journal"):
-            error = (_NO_JOURNAL if signature.is_durable else _NOT_DURABLE).format(assignment.kind)
-            self._loop.call_soon(self._ended, attempt, Ending(False, error=error, retryable=False))
-            return
+            error = (_NO_JOURNAL if signature.is_durable else _NOT_DURABLE).format(kind)
+            return Ending(False, error=error, retryable=False)
         if signature.is_durable and not assignment.stores_error_class:
             # Such a cluster would record a `release`, and still run the compensation.
-            self._loop.call_soon(self._ended, attempt, Ending(False, error=_BELOW_LEVEL_4))
+            return Ending(False, error=_BELOW_LEVEL_4)
+        return None
+
+    def start(self, attempt: Attempt) -> None:
+        assignment = attempt.assignment
+        if ending := self.refusal(assignment):
+            self._loop.call_soon(self._ended, attempt, ending)
             return
+        signature = self._tasks[assignment.kind]
         context = attempt.context = Context.of(assignment, attempt.started_us, attempt.write)
         if isinstance(signature, DurableSignature) and self._commit:
             signature.attach(context, assignment.journal, self._commit, self._step_threads)

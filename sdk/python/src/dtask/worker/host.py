@@ -131,11 +131,8 @@ class Host:
 
     def _runner(self, attempt: Attempt) -> Handlers | Pool:
         pool, it = self._pool, attempt.assignment
-        if pool is None or it.kind not in pool.kinds:
-            return self._handlers
-        # `Handlers` fails these attempts without running them. The pool's functions are not durable.
-        is_refused = it.HasField("journal") or (it.follows_unknown_outcome and self._tasks[it.kind].is_at_most_once)
-        return self._handlers if is_refused else pool
+        # `Handlers` fails a refused attempt without running it.
+        return pool if pool and it.kind in pool.kinds and not self._handlers.refusal(it) else self._handlers
 
     def begin(self, attempt: Attempt) -> bool:
         """Called by the pool when a waiting attempt gets a child."""

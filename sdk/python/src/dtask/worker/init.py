@@ -25,7 +25,7 @@ def fork_if_pid_1(*, owns_children: bool) -> None:
 
     Does nothing if the fork would separate the program from its threads or, with `owns_children`, its child processes.
     """
-    if os.getpid() != 1 or _has_threads() or (owns_children and _has_children()):
+    if os.getpid() != 1 or _has_threads() or (owns_children and has_children()):
         return
     reader, writer = os.pipe()
     # The kernel discards a signal for PID 1 unless it is handled or blocked.
@@ -50,7 +50,10 @@ def _has_threads() -> bool:
         return True
 
 
-def _has_children() -> bool:
+def has_children() -> bool:
+    """True also on a system that cannot tell."""
+    if not hasattr(os, "waitid"):
+        return True
     try:
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:

@@ -180,7 +180,8 @@ def has_mark(pid: int, mark: int) -> bool:
 
 def kill_group(group: int) -> bool:
     """Sends SIGKILL to a process group, and returns whether all of its processes are already dead."""
-    return not (_kill(group) and _lives(group))
+    # Zombies keep a group in existence, and only /proc can tell them from living processes.
+    return not _kill(group) or (_has_proc() and not members(group))
 
 
 def has_subprocesses(leader: int, ignored: Iterable[int] = ()) -> bool:
@@ -203,11 +204,6 @@ def _kill(group: int) -> bool:
         # The remaining processes belong to another user or, on macOS, are zombies.
         pass
     return True
-
-
-def _lives(group: int) -> bool:
-    """Whether more is left of the group than dead processes that nobody has asked for yet."""
-    return bool(members(group)) or not _has_proc()
 
 
 def _has_proc() -> bool:

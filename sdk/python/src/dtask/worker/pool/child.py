@@ -24,7 +24,7 @@ from dtask.context import Context, current
 from dtask.errors import Cancelled
 from dtask.task import Ending, Signature
 from dtask.v1 import worker_pb2 as w
-from dtask.worker import failures, forks, lease, spawned, watchdog
+from dtask.worker import failures, forks, init, lease, spawned, watchdog
 from dtask.worker.attempts import RESULT_BYTES_MAX
 from dtask.worker.pool import wire
 from dtask.worker.pool.settings import PoolError
@@ -235,17 +235,7 @@ class Child:
 def _has_spawned() -> bool:
     """Whether this process has ever started another. If not, nobody needs to search for subprocesses."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return bool(usage.ru_minflt + usage.ru_maxrss) or _has_children()
-
-
-def _has_children() -> bool:
-    if not hasattr(os, "waitid"):
-        return True
-    try:
-        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-    except ChildProcessError:
-        return False
-    return True
+    return bool(usage.ru_minflt + usage.ru_maxrss) or init.has_children()
 
 
 def _resident_bytes() -> int:
