@@ -345,7 +345,7 @@ def test_timeout_without_retries_and_a_cancel_record_nothing() -> None:
 @pytest.mark.parametrize(
     ("call", "error"),
     [
-        (lambda flow: flow.options(retries=-1), "option retries: -1 is negative"),
+        (lambda flow: flow.options(retries=-1), "option retries: expected a whole number from 0"),
         (lambda flow: flow.options(timeout="soon"), "option timeout: invalid duration"),
         (lambda flow: flow.options(timeout=1).event("a"), "`a` is not a step"),
         (lambda flow: flow.options(max_retries=0), "unexpected keyword argument 'max_retries'"),

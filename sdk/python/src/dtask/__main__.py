@@ -18,12 +18,13 @@ from dtask.worker import forks, init, worker
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m dtask", description="Run Python functions as DTask tasks")
+    common = argparse.ArgumentParser(add_help=False)
+    common.add_argument("app", help="The dtask.App to load, as MODULE:NAME, for example shop.tasks:app")
+    common.add_argument("--server", help="Comma-separated gRPC addresses of scheduler nodes [env: DTASK_SERVER]")
+    common.add_argument("--access", help="Access file for authenticating to a secured cluster [env: DTASK_ACCESS]")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
-    work = commands.add_parser("work", help="Start a worker that runs the tasks of an app")
+    work = commands.add_parser("work", parents=[common], help="Start a worker that runs the tasks of an app")
     work.set_defaults(run=start_worker)
-    work.add_argument("app", help="The dtask.App to load, as MODULE:NAME, for example shop.tasks:app")
-    work.add_argument("--server", help="Comma-separated gRPC addresses of scheduler nodes [env: DTASK_SERVER]")
-    work.add_argument("--access", help="Access file for authenticating to a secured cluster [env: DTASK_ACCESS]")
     work.add_argument(
         "--slots", type=int, help="Maximum concurrent attempts [env: DTASK_SLOTS] [default: 16, or one per process]"
     )
@@ -89,11 +90,10 @@ def arguments() -> argparse.Namespace:
         metavar="DIR",
         help="Directory to watch; repeatable, and implies --reload [default: the current directory]",
     )
-    schedules = commands.add_parser("schedules", help=declared_command.HELP)
+    schedules = commands.add_parser("schedules", parents=[common], help=declared_command.HELP)
     declared_command.add_arguments(schedules)
     schedules.set_defaults(run=lambda options: declared_command.run(find(options.app), options))
-    check = commands.add_parser("check", help=check_command.HELP, description=check_command.HELP)
-    check_command.add_arguments(check)
+    check = commands.add_parser("check", parents=[common], help=check_command.HELP, description=check_command.HELP)
     check.set_defaults(run=lambda options: check_command.run(find(options.app), options))
     commands.add_parser("celery", help="Run a Celery command, such as `-A proj worker`, on DTask")
     return parser.parse_args()

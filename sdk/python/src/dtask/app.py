@@ -223,9 +223,10 @@ class App:
         self.load()
         words = copy.copy((client or self.client).words)
         words._app = self
-        mode = declared.Mode(dry_run=dry_run, prune=prune, adopt=adopt, allow_empty=allow_empty)
         specs = {id: build(words) for id, build in self._declared.items()}
-        return words.block(declared.sync(words, self.name, specs, mode))
+        return words.block(
+            declared.sync(words, self.name, specs, dry_run=dry_run, prune=prune, adopt=adopt, allow_empty=allow_empty)
+        )
 
     def __deepcopy__(self, _memo: object) -> App:
         """A copy of a call belongs to the same app."""

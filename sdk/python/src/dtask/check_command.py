@@ -38,12 +38,6 @@ _PAGE_SIZE = 1_000
 _ACTIONS_WITHOUT_ENTRY = ("buffered", "suspended", "diverged", "copied", "restored")
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("app", help="The dtask.App to load, as MODULE:NAME, for example shop.tasks:app")
-    parser.add_argument("--server", help="Comma-separated gRPC addresses of scheduler nodes [env: DTASK_SERVER]")
-    parser.add_argument("--access", help="Access file for authenticating to a secured cluster [env: DTASK_ACCESS]")
-
-
 def run(app: App, arguments: argparse.Namespace) -> int:
     """Prints one line for each problem of each run and a summary, and returns the exit status."""
     app.signatures()

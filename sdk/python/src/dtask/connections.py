@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable
+from operator import methodcaller
 from typing import Any
 
 from dtask import clock
@@ -21,6 +22,7 @@ LANES = 8
 
 # Channels that were open at a fork. Closing one, as its finalizer does, would disturb the parent's connection.
 _inherited: list[object] = []
+serialize = methodcaller("SerializeToString")
 
 
 class Connection:
@@ -46,11 +48,6 @@ class Connection:
 
     def answered_within(self, seconds: float) -> bool:
         return clock.monotonic() - self.answered_at < seconds
-
-
-def serialize(request: Any) -> bytes:
-    data: bytes = request.SerializeToString()
-    return data
 
 
 class Connections:

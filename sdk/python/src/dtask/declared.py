@@ -15,7 +15,6 @@ from dtask.blobs.references import ReadOnly
 from dtask.blobs.transfers import Transfers
 from dtask.errors import Conflict, DTaskError, Invalid, NotFound
 from dtask.option_values import converter
-from dtask.spec import option_name
 from dtask.task_fields import FIELDS
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
@@ -55,16 +54,6 @@ class ScheduleChange:
         return f"{self.action} {self.id}" + (f": {self.detail}" if self.detail else "")
 
 
-@dataclass(frozen=True)
-class Mode:
-    """The options of `App.sync_schedules`."""
-
-    dry_run: bool
-    prune: bool
-    adopt: bool
-    allow_empty: bool
-
-
 class SyncFailed(DTaskError):
     """Some declared schedules could not be applied. `changes` lists them, together with the changes that were made."""
 
@@ -72,10 +61,12 @@ class SyncFailed(DTaskError):
     changes: tuple[ScheduleChange, ...] = ()
 
 
-async def sync(words: Words, app: str, specs: Mapping[str, t.TaskSpec], mode: Mode) -> list[ScheduleChange]:
+async def sync(
+    words: Words, app: str, specs: dict[str, t.TaskSpec], *, dry_run: bool, prune: bool, adopt: bool, allow_empty: bool
+) -> list[ScheduleChange]:
     """Applies every spec, and then prunes. An error prevents pruning, because the spec may replace a schedule."""
-    removed = [task for task in await _declared_by(words, app) if task.id not in specs] if mode.prune else []
-    if removed and not specs and not mode.allow_empty:
+    removed = [task for task in await _declared_by(words, app) if task.id not in specs] if prune else []
+    if removed and not specs and not allow_empty:
         raise ValueError(
             f"app {app!r} declares no schedules, so its existing ones ({len(removed)}) would be deleted; "
             "check that their modules are imported, or pass --allow-empty (allow_empty=True)"
@@ -83,14 +74,14 @@ async def sync(words: Words, app: str, specs: Mapping[str, t.TaskSpec], mode: Mo
     changes = []
     for id, spec in specs.items():
         try:
-            changes.append(await _apply(words, app, spec, mode.dry_run, mode.adopt))
+            changes.append(await _apply(words, app, spec, dry_run, adopt))
         except (Invalid, Conflict, NotFound) as error:
             changes.append(ScheduleChange(id, "error", str(error)))
     if errors := [change for change in changes if change.action == "error"]:
         failed = SyncFailed("SYNC_FAILED", f"nothing was pruned because of these errors: {'; '.join(map(str, errors))}")
         failed.changes = tuple(changes)
         raise failed
-    return changes + [await _remove(words, task, mode.dry_run) for task in removed]
+    return changes + [await _remove(words, task, dry_run) for task in removed]
 
 
 def mark(spec: t.TaskSpec, app: str) -> t.TaskSpec:
@@ -117,7 +108,7 @@ async def _apply(words: Words, app: str, spec: t.TaskSpec, dry_run: bool, adopt:
     await namespaces.check(spec, words)
     before = None
     try:
-        before = (await words.get(spec.id)).message
+        before = await words._get(spec.id)
     except DTaskError as error:
         if error.reason not in schedules.NOT_LIVE:
             raise
@@ -127,7 +118,7 @@ async def _apply(words: Words, app: str, spec: t.TaskSpec, dry_run: bool, adopt:
         await Transfers(ReadOnly(words._store) if dry_run else words._store, words._blocking).offload(spec)
     after: t.Task | t.TaskSpec = spec
     if not dry_run:
-        after = await schedules.declare(words._call, spec)
+        after = await schedules.declare(words, spec)
     elif before is not None and before.status == t.TASK_STATUS_CANCELLED:
         raise schedules.cancelled(spec.id)
     if before is None or (isinstance(after, t.Task) and after.incarnation != before.incarnation):
@@ -135,7 +126,7 @@ async def _apply(words: Words, app: str, spec: t.TaskSpec, dry_run: bool, adopt:
     old, new = _definition(before), _definition(after)
     was_postponed, was_paused = before.starts_at == _NEVER, before.paused.note == REMOVED
     names = (old.keys() | new.keys()) - ({"starts_at", *_RESET_BY_POSTPONING} if was_postponed else set())
-    changed = sorted(option_name(name) for name in names if old.get(name) != new.get(name))
+    changed = sorted(FIELDS[name].option or name for name in names if old.get(name) != new.get(name))
     if was_postponed or was_paused:
         changed.append("resumed")
     if was_paused and not dry_run:
@@ -228,7 +219,7 @@ async def _has_started_run(words: Words, task: t.Task) -> bool:
 
 async def _stop_firing(words: Words, id: str) -> None:
     """A pause would hold a durable run at its next step, so the start of such a schedule is postponed instead."""
-    task = (await words.get(id)).message
+    task = await words._get(id)
     # A run that prevents a deletion without running is durable, even if its schedule no longer is.
     if not task.durable and task.status == t.TASK_STATUS_RUNNING:
         if not task.HasField("paused"):

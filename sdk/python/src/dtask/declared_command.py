@@ -14,9 +14,6 @@ HELP = "Create, update and delete schedules so that the cluster matches the app'
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("app", help="The dtask.App to load, as MODULE:NAME, for example shop.tasks:app")
-    parser.add_argument("--server", help="Comma-separated gRPC addresses of scheduler nodes [env: DTASK_SERVER]")
-    parser.add_argument("--access", help="Access file for authenticating to a secured cluster [env: DTASK_ACCESS]")
     parser.add_argument("--dry-run", action="store_true", help="Print the changes without making them")
     parser.add_argument("--no-prune", action="store_true", help="Keep schedules that the app no longer declares")
     parser.add_argument("--adopt", action="store_true", help="Take over existing schedules that have a declared id")

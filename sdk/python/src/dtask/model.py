@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 from dtask import times, values
 from dtask.blobs.references import Store, is_reference
@@ -16,16 +16,7 @@ from dtask.v1.worker_pb2 import AttemptProgress
 
 Status = Literal["waiting", "ready", "running", "succeeded", "failed", "cancelled", "skipped", "pending"]
 
-_STATUS: dict[int, Status] = {
-    t.TASK_STATUS_WAITING: "waiting",
-    t.TASK_STATUS_READY: "ready",
-    t.TASK_STATUS_RUNNING: "running",
-    t.TASK_STATUS_SUCCEEDED: "succeeded",
-    t.TASK_STATUS_FAILED: "failed",
-    t.TASK_STATUS_CANCELLED: "cancelled",
-    t.TASK_STATUS_SKIPPED: "skipped",
-    t.TASK_STATUS_PENDING: "pending",
-}
+_STATUS: dict[int, Status] = {getattr(t, f"TASK_STATUS_{it.upper()}"): it for it in get_args(Status)}
 STATUS_NUMBERS = {name: number for number, name in _STATUS.items()}
 ENDED: frozenset[Status] = frozenset({"succeeded", "failed", "cancelled", "skipped"})
 

@@ -7,15 +7,15 @@ that changes nothing creates no revision, so any number of processes can declare
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import TYPE_CHECKING
 
 from dtask import clock
 from dtask.errors import Conflict, DTaskError
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
-Rpc = Callable[[str, Any, Any], Awaitable[Any]]
+if TYPE_CHECKING:
+    from dtask.words import Words
 
 # The cluster has no live task with this id.
 NOT_LIVE = ("NOT_FOUND", "HISTORY_UNAVAILABLE", "HISTORY_GAP")
@@ -23,32 +23,31 @@ _COMPLETED = (t.TASK_STATUS_SUCCEEDED, t.TASK_STATUS_FAILED, t.TASK_STATUS_SKIPP
 _MANUAL = (t.RUN_CAUSE_TRIGGER, t.RUN_CAUSE_RETRY)
 
 
-async def declare(rpc: Rpc, spec: t.TaskSpec) -> t.Task:
+async def declare(words: Words, spec: t.TaskSpec) -> t.Task:
     """Creates or updates the schedule, and returns it."""
-    task: t.Task | None
     found = True
     try:
-        if task := await _update(rpc, spec):
+        if task := await _update(words, spec):
             return task
     except DTaskError as error:
         if error.reason not in NOT_LIVE:
             raise
         found = False
     try:
-        accepted = await rpc("SubmitTask", w.SubmitTaskRequest(task=spec), w.SubmitTaskResponse)
+        accepted = await words._call("SubmitTask", w.SubmitTaskRequest(task=spec), w.SubmitTaskResponse)
     except Conflict as error:
         if error.reason != "ID_CONFLICT":
             raise
     else:
         if accepted.created:
-            return await _get(rpc, spec.id)
+            return await words._get(spec.id)
         # Without a history database, this status is all that the cluster remembers of an ended task.
         if not found and accepted.status == t.TASK_STATUS_CANCELLED:
             raise cancelled(spec.id)
         if not found and accepted.status in _COMPLETED:
             return t.Task(id=spec.id, type=spec.type, status=accepted.status, queue=spec.queue or "default")
     # Another process may have created it first, with another spec.
-    task = await _update(rpc, spec)
+    task = await _update(words, spec)
     if task is None:
         raise Conflict(
             "TERMINAL",
@@ -58,16 +57,15 @@ async def declare(rpc: Rpc, spec: t.TaskSpec) -> t.Task:
     return task
 
 
-async def _update(rpc: Rpc, spec: t.TaskSpec) -> t.Task | None:
+async def _update(words: Words, spec: t.TaskSpec) -> t.Task | None:
     """Updates the task. Returns None if it has ended and `spec` asks for other fire times."""
-    task: t.Task
     try:
-        task = await rpc("UpdateTask", w.UpdateTaskRequest(task=spec, replace=True), t.Task)
+        task = await words._call("UpdateTask", w.UpdateTaskRequest(task=spec, replace=True), t.Task)
         refused = False
     except Conflict as error:
         if error.reason != "TERMINAL":
             raise
-        task = await _get(rpc, spec.id)
+        task = await words._get(spec.id)
         refused = True
     if not task.cron_expr and not task.every:
         return None
@@ -82,11 +80,6 @@ async def _update(rpc: Rpc, spec: t.TaskSpec) -> t.Task | None:
     if is_open_ended and task.HasField("finished_at") and task.last_run.cause in _MANUAL:
         raise cancelled(spec.id)
     return None if refused and _fire_times(task) != _fire_times(spec) else task
-
-
-async def _get(rpc: Rpc, task_id: str) -> t.Task:
-    task: t.Task = await rpc("GetTask", w.GetTaskRequest(id=task_id), t.Task)
-    return task
 
 
 def cancelled(task_id: str) -> Conflict:

@@ -160,11 +160,6 @@ def field_name(option: str) -> str:
     return _FIELDS[option][0]
 
 
-def option_name(target: str) -> str:
-    """The option that sets a field of the protocol's TaskSpec."""
-    return FIELDS[target].option or target
-
-
 def call(type: str, *positional: Any, **arguments: Any) -> Call[Any]:
     """A call of a task whose function is elsewhere, perhaps in another language.
 

@@ -291,12 +291,7 @@ class _AsyncCall:
         self.cancel = call.cancel
 
     async def done(self, within: float) -> bool:
-        try:
-            await asyncio.wait({self._ended}, timeout=within)
-        except asyncio.CancelledError:
-            # The caller has given up, and with him the call.
-            self._call.cancel()
-            raise
+        await asyncio.wait({self._ended}, timeout=within)
         return bool(self._ended.done())
 
     async def result(self) -> Any:

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Itera
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, get_args
 
 from google.protobuf.message import Message
 
@@ -18,7 +18,7 @@ from dtask import by_name, clock, graph, interception, namespaces, schedules, su
 from dtask.blobs.references import needs_store
 from dtask.blobs.transfers import BUILT_IN_TYPES
 from dtask.context import current
-from dtask.errors import DTaskError, FieldError, incomplete, own_successor, refusal, task_failure
+from dtask.errors import DTaskError, incomplete, own_successor, task_failure
 from dtask.middleware import Middleware
 from dtask.model import ENDED, JournalChange, Progress, Run, Status, Step, Task, status_numbers
 from dtask.operations import Operations
@@ -29,6 +29,7 @@ from dtask.roles import role_of
 from dtask.search import Search
 from dtask.search import add as add_search
 from dtask.spec import Call, Options, R, ScheduleOptions
+from dtask.statuses import refusal_of
 from dtask.times import Duration, seconds
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
@@ -41,11 +42,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Page = TypeVar("Page", w.ListTasksResponse, w.ListRunsResponse, w.ListJournalResponse)
 Sent = Literal["delivered", "buffered", "repeated"]
-_SENT: dict[int, Sent] = {
-    w.EVENT_OUTCOME_DELIVERED: "delivered",
-    w.EVENT_OUTCOME_BUFFERED: "buffered",
-    w.EVENT_OUTCOME_REPEATED: "repeated",
-}
+_SENT: dict[int, Sent] = {getattr(w, f"EVENT_OUTCOME_{it.upper()}"): it for it in get_args(Sent)}
 # One question to a node may take so long; then it is asked again.
 WAIT = 25.0
 # The time that a wait gets beyond its timeout to read a task that has finished.
@@ -176,8 +173,7 @@ class Words(Operations):
         until = clock.monotonic() + self._nodes._patience
         for task, spec, result in zip(batch, specs, answer.results):
             if result.HasField("error"):
-                wrong = tuple(FieldError(it.field, it.detail, it.hint) for it in result.error.errors)
-                error = refusal(result.error.reason, result.error.detail, wrong)
+                error = refusal_of(result.error)
                 spec.id = spec.id or f"{request.request_id}:{len(submitted)}"
                 try:
                     # Later tasks with its concurrency key may have been accepted, so it would lose its place.
@@ -216,7 +212,7 @@ class Words(Operations):
         spec = by_name.resolve(task, self, options).spec(id, cron=cron, every=every, **options)
         await namespaces.check(spec, self)
         await self._offload(spec)
-        return Task.of(await schedules.declare(self._call, spec), self._store)
+        return Task.of(await schedules.declare(self, spec), self._store)
 
     async def result(self, task: Submitted[R] | str, timeout: Duration | None = None) -> R:
         """Waits until a task has finished and returns its result. Given an id, it returns plain JSON values."""

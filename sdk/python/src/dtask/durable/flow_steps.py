@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import inspect
-import operator
 import time
 import traceback
 import uuid
@@ -21,9 +20,9 @@ from dtask.durable.flow_values import FlowValues, decode, encode
 from dtask.durable.replay import Replay, ReplayError, check_full_name, pending, succeeded, wait_ms
 from dtask.durable.step_inputs import Refused, StepInput, check_keywords
 from dtask.errors import Cancelled, Fail, class_name
-from dtask.option_values import flag, named
+from dtask.option_values import count, flag, named, span
 from dtask.retry_rules import Action, Decision, causes, error_text, matches
-from dtask.times import Duration, milliseconds
+from dtask.times import Duration
 from dtask.v1 import worker_pb2 as w
 
 _DELAY_MS, _DELAY_MS_MAX = 1_000, 300_000
@@ -60,9 +59,9 @@ class CallOptions(NamedTuple):
         self, retries: int | None, delay: Duration | None, timeout: Duration | None, any_input: bool | None
     ) -> CallOptions:
         return CallOptions(
-            self.retries if retries is None else _amount("retries", operator.index, retries),
-            self.delay_ms if delay is None else _amount("retry_delay", milliseconds, delay),
-            self.timeout_ms if timeout is None else _amount("timeout", milliseconds, timeout),
+            self.retries if retries is None else named("retries", count, retries),
+            self.delay_ms if delay is None else named("retry_delay", span, delay),
+            self.timeout_ms if timeout is None else named("timeout", span, timeout),
             self.any_input if any_input is None else named("any_input", flag, any_input),
         )
 
@@ -73,13 +72,6 @@ class CallOptions(NamedTuple):
     def delay_after(self, failures: int) -> int:
         first = _DELAY_MS if self.delay_ms is None else self.delay_ms
         return min(first << (failures - 1), max(first, _DELAY_MS_MAX))
-
-
-def _amount(option: str, convert: Callable[[Any], int], given: object) -> int:
-    amount: int = named(option, convert, given)
-    if amount < 0:
-        raise ValueError(f"option {option}: {given!r} is negative; use 0 or more")
-    return amount
 
 
 class Steps:

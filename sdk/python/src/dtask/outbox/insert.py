@@ -22,8 +22,7 @@ _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\ufeff]")
 
 async def insert(table: Table, words: Words, call: Call[R], given: Mapping[str, Any]) -> Submitted[R]:
     """Runs the submit middleware around the insert. `given` has the task's `id`, `at`, `delay` and options."""
-    if call._is_by_name:
-        call = by_name.resolve(call, words, given)
+    call = by_name.resolve(call, words, given)
     if interception.cluster is not None:
         # A test's stand-in for the cluster has no relay, so it gets the task now.
         return await submitting.one(words, call, given)
