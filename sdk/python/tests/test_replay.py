@@ -101,8 +101,11 @@ def test_result_shares_its_write_with_the_start_of_a_coroutine(holds: bool, writ
     assert ", ".join(map(" ".join, run.writes)) == writes
 
 
-async def idle(_: Flow) -> None:
-    await asyncio.sleep(60)
+async def idle(flow: Flow) -> None:
+    """Is cancelled as by a worker, while the write of the held result is in flight."""
+    await asyncio.sleep(0.01)
+    flow.context.cancel()
+    raise asyncio.CancelledError
 
 
 async def fail(_: Flow) -> None:
@@ -128,7 +131,7 @@ def test_held_result_is_written_however_the_attempt_ends(then: Callable[[Flow], 
         await then(flow)
 
     (run := Run(function)).delay = 0.03
-    run.attempt(cancel_after=0.01 if then is idle else None)
+    run.attempt()
     assert run.writes[0] == ["a"] and "dropped#changed" not in run.journal
 
 
