@@ -299,3 +299,4 @@ def test_output_that_is_not_utf_8_or_may_be_cut_raises(read):
     assert error.value.output == b"caf\xe9"
     with pytest.raises(dtask.ResultInexact, match="last 64 KiB"):
         read(b'"' + b"x" * 65_535 + b'"', "a")
+    assert read(b'"' + b"x" * 65_535 + b'"', "a~child.1") == "x" * 65_535

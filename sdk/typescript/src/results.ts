@@ -7,6 +7,7 @@ import { isUtf8 } from 'node:buffer';
 import { checkLoaded } from './blobs/references.js';
 import { changesOf } from './changes.js';
 import { DTaskError, advised } from './errors.js';
+import { roleOf } from './roles.js';
 import { tryTo } from './try-to.js';
 import { decode, hasExactValues, mayChange, refuseChanges, serialize, type Place } from './values.js';
 
@@ -92,7 +93,8 @@ function checkIntact(bytes: Uint8Array, source: Source): void {
   if (isMarked(bytes))
     throw inexact(source, Buffer.from(bytes.subarray(INEXACT.length)).toString().split('\n', 1)[0]!, '');
   if (!isUtf8(bytes)) throw inexact(source, 'result is not UTF-8', 'make the task encode it, as with base64');
-  if (bytes.length < CUT_SIZES[0]! || (type && type !== 'exec')) return;
+  // The output of a durable function's child is never cut.
+  if (bytes.length < CUT_SIZES[0]! || (type && type !== 'exec') || roleOf(source.id).role === 'child') return;
   if (![bytes.length, Buffer.byteLength(textOf(bytes))].some((size) => CUT_SIZES.includes(size))) return;
   const advice = 'write large output to a file, or use `dtask work --handler`';
   throw inexact(source, "result is probably only the last 64 KiB of a command's output", advice);

@@ -85,3 +85,10 @@ test("a test's fake timers do not time out the attempt", async (t) => {
   t.mock.timers.tick(120_000);
   assert.equal((await tried).outcome, 'succeeded');
 });
+
+test('run does not retry an at-most-once task by default', async () => {
+  let attempts = 0;
+  const fail = () => assert.fail(`attempt ${++attempts}`);
+  await assert.rejects(run(task('once', fail, { delivery: 'at_most_once' }), undefined), TaskFailed);
+  assert.equal(attempts, 1);
+});

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
+use dtask_core::spec::role::Role;
 use dtask_proto::v1::{self, TaskStatus};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
@@ -265,7 +266,8 @@ impl Client {
 }
 
 fn checked_output(attempt: v1::Execution) -> Result<Bytes, Error> {
-    if attempt.r#type == COMMAND {
+    // The output of a durable function's child is never cut.
+    if attempt.r#type == COMMAND && Role::of(&attempt.task_id) != Role::Child {
         check_uncut(&attempt.output)
             .map_err(|error| error.within(format_args!("task {}", attempt.task_id)))?;
     }

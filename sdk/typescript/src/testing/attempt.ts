@@ -54,7 +54,7 @@ export interface RunOptions extends CaptureOptions {
   timeout?: Duration;
   /** Aborted, it cancels the task. */
   signal?: AbortSignal;
-  /** Further attempts after the first. Default: the task's, or 3. They follow without a wait. */
+  /** Further attempts after the first. Default: as on a cluster. They follow without a wait. */
   retries?: number;
   /** What an earlier attempt saved. */
   saved?: unknown;
@@ -235,7 +235,8 @@ export async function run<Input, Output, Parsed = Input>(
   given: RunOptions = {},
 ): Promise<Json<Output>> {
   checkOptions('run', given, RUN);
-  const { retries = task.policies.retries ?? 3, taskId = 'test', ...options } = given;
+  const byDefault = task.policies.delivery === 'at_most_once' ? 0 : 3;
+  const { retries = task.policies.retries ?? byDefault, taskId = 'test', ...options } = given;
   for (let number = 1, agains = 0; ; number++) {
     const tried = await attempt(task, input, { ...options, taskId, attempt: number });
     if (tried.outcome === 'succeeded') return tried.output as Json<Output>;

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from dtask.errors import ResultInexact
+from dtask.roles import role_of
 from dtask.values.forms import from_json, shown, to_json
 
 _INEXACT = b"dtask-inexact:"
@@ -82,8 +83,8 @@ def _error(task_id: str, problem: str, output: bytes) -> ResultInexact:
 
 
 def _refuse_if_cut(data: bytes, value: object, task_id: str, task_type: str) -> None:
-    """Raises if a result can be a command's, and has the size to which a worker cuts that."""
-    if len(data) < min(_CUT_SIZES) or task_type not in ("exec", ""):
+    """Raises if a result can be a command's, and has the size to which a worker cuts that. A child's is whole."""
+    if len(data) < min(_CUT_SIZES) or task_type not in ("exec", "") or role_of(task_id).role == "child":
         return
     if len(data) in _CUT_SIZES or (isinstance(value, str) and len(value.encode(errors="replace")) in _CUT_SIZES):
         problem = "it is probably only the last 64 KiB of a command's output"
