@@ -60,6 +60,8 @@ fn refused_retry(ui: &UiFixture) -> Result<()> {
     ui.shows("Retry run 1 of pay?")?;
     ui.browser.click("dialog button", "Retry")?;
     ui.shows("would start again with a new id")?;
+    let complaints = ui.browser.console_errors()?;
+    ensure!(matches!(&complaints[..], [it] if it.contains("status of 400")), "{complaints:#?}");
     ui.browser.click("dialog button", "Retry anyway")?;
     ui.shows("Retrying pay")
 }
