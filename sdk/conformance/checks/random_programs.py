@@ -44,16 +44,14 @@ async def verify(attempt: Attempt) -> None:
 async def durable_random_programs_match_the_oracle(it: Case) -> None:
     """With crashes, code changes and rolling deploys, each attempt has the predicted steps, writes and report."""
     _, session = await it.begin("flow")
-    histories, compares_steps = [], await has_earlier_hash(it, session)
-    for seed in it.seeds or SEEDS:
-        histories.append(history_of(seed, compares_steps))
-        # The leaders of other checks share this event loop, and must answer heartbeats.
-        await asyncio.sleep(0)
+    compares_steps = await has_earlier_hash(it, session)
+    # All leaders share this event loop, and a worker leaves one that is silent for 2 s.
+    histories = await asyncio.to_thread(lambda: [history_of(seed, compares_steps) for seed in it.seeds or SEEDS])
     if it.seeds is None:
         missing = set(Situation).difference(*(history.reached for history in histories))
         must(not missing, f"no program reaches {sorted(situation.name for situation in missing)}")
         if "fail_for_good" not in session.hello.kinds:
-            histories = sample(histories)
+            histories = await asyncio.to_thread(sample, histories)
     waiting, encodings = iter(histories), Encodings()
     attempts: list[Attempt] = []
 
