@@ -154,6 +154,7 @@ def attempts(client: Client, id: str, run: int | None) -> list[t.Execution]:
 def watch(client: Client, queues: Collection[str], types: Collection[str], stop: threading.Event) -> None:
     """Submits a notice for each task that was cancelled in another way, such as in the web UI or by a purge."""
     since, pause = datetime.now(timezone.utc) - _LOOKBACK, 0.0
+    took = 0.0
     while not stop.wait(pause):
         now, begun = datetime.now(timezone.utc), time.monotonic()
         try:
@@ -162,7 +163,9 @@ def watch(client: Client, queues: Collection[str], types: Collection[str], stop:
         except DTaskError as error:
             log.warning("cannot look for cancelled tasks, and will try again: %s", error)
             begun = time.monotonic()
-        pause = min(max(_SEARCH_PAUSE_MIN, (time.monotonic() - begun) * _SEARCH_PAUSE_FACTOR), 600)
+        # One slow search, as on a busy machine, must not hide a terminated task for minutes.
+        previous, took = took, time.monotonic() - begun
+        pause = min(max(_SEARCH_PAUSE_MIN, min(previous, took) * _SEARCH_PAUSE_FACTOR), 600)
 
 
 def _search(client: Client, queue: str, types: Collection[str], since: datetime) -> bool:
