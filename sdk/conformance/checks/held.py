@@ -68,7 +68,13 @@ GUARDS = [
         writes=[[GUARDED, running("a")]],
     ),
     Replay("a race after a guard", [GUARD, race()], awaits("r"), writes=[[GUARDED, *undecided()]]),
-    Replay("a map after a guard", [GUARD, map_of(2)], awaits("m"), writes=[[GUARDED, MARKER], items(range(2))]),
+    Replay("a map after a guard", [GUARD, map_of(2)], awaits("m"), writes=[[GUARDED, MARKER, *items(range(2))]]),
+    Replay(
+        "a guard counts toward the entries of a map's first write",
+        [GUARD, map_of(1_000)],
+        awaits("m"),
+        writes=[[GUARDED, MARKER, *items(range(998))], items(range(998, 1_000))],
+    ),
     Replay(
         "the end of an iteration drops only the guards inside it",
         [FIRST_GUARD, loop("l", 1, GUARD), sleep("nap")],

@@ -236,8 +236,6 @@ class Model:
         missing = [] if recorded else [Entry("map", name, fingerprint=marker, marker=marker)]
         if missing := missing + [item for item in items if item.name not in self._known]:
             self._require_may_start()
-            if self._held and items:
-                self._write([missing.pop(0)])
             self._write(missing, effects_of(op))
         if self._has_pending(name):
             self._suspend(name)

@@ -176,7 +176,7 @@ def test_thread_gets_no_key_unless_its_start_is_recorded() -> None:
     [
         (lambda flow: flow.step("b", pay), [["a"], ["new#changed", "#started"], ["b"]]),
         (lambda flow: flow.sleep("b", 1), [["a"], ["new#changed", "b"]]),
-        (lambda flow: flow.map("b", [dtask.call("other")]), [["a"], ["new#changed", "b"], ["b/0"]]),
+        (lambda flow: flow.map("b", [dtask.call("other")]), [["a"], ["new#changed", "b", "b/0"]]),
     ],
 )
 def test_guard_is_written_with_its_branch(call: Callable[..., Any], writes: list[list[str]]) -> None:

@@ -143,10 +143,11 @@ impl Replay {
             }
             durable::check_full_name(&item)?;
             durable::check_payload(&item, &task.payload)?;
-            let is_full = |it: &JournalChanges| it.entries.len() >= limits::ROWS_PER_COMMAND_MAX;
-            // Held guards need room in the first write.
-            let has_guards = writes.len() == 1 && !self.held.guards.is_empty();
-            if writes.last().is_none_or(is_full) || has_guards || bytes >= MAP_WRITE_BYTES {
+            // Held guards join the first write.
+            let guards = if writes.len() == 1 { self.held.guards.len() } else { 0 };
+            let is_full =
+                |it: &JournalChanges| it.entries.len() + guards >= limits::ROWS_PER_COMMAND_MAX;
+            if writes.last().is_none_or(is_full) || bytes >= MAP_WRITE_BYTES {
                 writes.push(JournalChanges::default());
                 bytes = 0;
             }

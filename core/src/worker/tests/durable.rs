@@ -244,8 +244,9 @@ fn guards_leave_room_for_a_full_map() {
     let mut replay = recorded(&[]);
     replay.call(Call::Changed("tax".into()));
     let tasks = vec![ChildCall::new(Bytes::new(), "a".into(), Bytes::new()); 1_000];
-    assert_eq!(names(replay.call(Call::Map { name: "all".into(), tasks })), ["tax#changed", "all"]);
-    assert_eq!(names(replay.written(Ok(Committed::default()))).len(), 1_000);
+    let first = names(replay.call(Call::Map { name: "all".into(), tasks }));
+    assert!(first.len() == 1_000 && first[..3] == ["tax#changed", "all", "all/0"]);
+    assert_eq!(names(replay.written(Ok(Committed::default()))), ["all/998", "all/999"]);
 }
 
 #[test]

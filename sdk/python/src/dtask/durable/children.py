@@ -137,9 +137,6 @@ class Children:
         head = [marker] if recorded is None else []
         if head or unwritten:
             self._replay.check_may_start(name, w.ENTRY_KIND_MAP, is_new=is_new)
-        if head and self._replay.writer.guards:
-            # A full write would have no room for them.
-            await self._replay.write_all([head.pop()])
         await self._write_items(head, unwritten, is_new=is_new)
         if unwritten or any(it.state == w.ENTRY_STATE_PENDING for it in entries):
             self._replay.suspend(name)
@@ -158,7 +155,7 @@ class Children:
         for name, payload, task in items:
             size += len(payload) + (0 if task in tasks else len(task))
             entries.append(pending(name, w.ENTRY_KIND_CHILD, value=payload, task=tasks.setdefault(task, len(tasks))))
-            if len(entries) == _WRITE_ENTRIES_MAX or size >= _WRITE_BYTES:
+            if len(entries) + len(self._replay.writer.guards) >= _WRITE_ENTRIES_MAX or size >= _WRITE_BYTES:
                 await self._replay.write_all(entries, tasks, is_new=is_new)
                 entries, tasks, size = [], {}, 0
         if entries:

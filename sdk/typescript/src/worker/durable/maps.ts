@@ -53,8 +53,7 @@ export async function map(
     });
     if (!recorded) entries.unshift({ name, kind: 'map', state: 'succeeded', value, fingerprint });
     const spec = halts.orFail(() => task.spec());
-    if (writer.isHolding) await writer.commit({ entries: entries.splice(0, 1) });
-    for (const batch of batchesOf(entries, spec.length)) {
+    for (const batch of batchesOf(entries, spec.length, writer.heldCount)) {
       await writer.commit({ entries: batch, tasks: missing.length > 0 ? [spec] : [] });
     }
   }
@@ -79,12 +78,16 @@ async function paced<Item, Result>(
   return results;
 }
 
-/** Splits the entries of a `map` into writes, each of which also carries a task of `taskBytes`. */
-function* batchesOf(entries: Entry[], taskBytes: number): Generator<Entry[]> {
+/**
+ * Splits the entries of a `map` into writes, each of which also carries a task of `taskBytes`.
+ * The first has room for `held` guards.
+ */
+function* batchesOf(entries: Entry[], taskBytes: number, held: number): Generator<Entry[]> {
   let [start, bytes] = [0, taskBytes];
   for (const [at, { kind, value }] of entries.entries()) {
     if (kind === 'child') bytes += value.length;
-    if (at + 1 - start < BATCH_ENTRIES_MAX && bytes < BATCH_BYTES && at + 1 < entries.length) continue;
+    const count = at + 1 - start + (start === 0 ? held : 0);
+    if (count < BATCH_ENTRIES_MAX && bytes < BATCH_BYTES && at + 1 < entries.length) continue;
     yield entries.slice(start, at + 1);
     [start, bytes] = [at + 1, taskBytes];
   }

@@ -38,7 +38,7 @@ export async function step(engine: Engine, given: string, others: unknown[]): Pr
   for (;;) {
     writer.checkMayStart(name);
     calls.runningStep = name;
-    if (hasContext(call) || writer.isHolding) {
+    if (hasContext(call) || writer.heldCount > 0) {
       const value = Buffer.from(name);
       await writer.write({ name: STARTED, kind: 'change', state: 'succeeded', value, fingerprint });
       halts.checkOpen();

@@ -43,8 +43,8 @@ export class Writer {
     throw this.#halts.interrupt(`the run continues with \`${name}\` in another attempt`, { againAfter: 0 });
   }
 
-  get isHolding(): boolean {
-    return this.#held.length > 0;
+  get heldCount(): number {
+    return this.#held.length;
   }
 
   /** Keeps a guard for the next write. Alone in a journal, it would not stop old code from taking its branch. */
@@ -74,7 +74,7 @@ export class Writer {
       this.#halts.checkOpen();
     }
     this.#checkSize(changes);
-    if (this.isHolding) {
+    if (this.heldCount > 0) {
       const { forget, entries } = changes;
       const held = this.#held.splice(0).filter(({ name }) => !forget || !name.startsWith(`${forget}/`));
       changes = { ...changes, entries: [...held, ...entries] };
