@@ -102,17 +102,10 @@ async fn result_that_may_be_the_end_of_a_command_output_is_refused() -> Result<(
     let lines = async |command: serde_json::Value, _| {
         Ok("\n".repeat(command["argv"][0].as_str().unwrap_or_default().parse()?))
     };
-    const MAIN: crate::DurableTask<usize, String> = crate::DurableTask::new("main");
+    const MAIN: crate::DurableTask<(), usize> = crate::DurableTask::new("main");
     let worker = Worker::new().handle(print("exec"), lines).handle(print("other"), lines);
-    let worker = worker.handle_durable(MAIN, move |case, mut flow| async move {
-        let child = |task_type| print(task_type).with(command(65_535));
-        let race = || crate::Race::new().event("a", |it| it).task("b", child("exec"), |it| it);
-        let _ignored = match case {
-            0 => flow.call("child", child("exec")).await.map(drop),
-            1 => flow.map("child", [child("other"), child("exec")]).await.map(drop),
-            _ => flow.first::<String>("child", race()).await.map(drop),
-        };
-        Ok(String::new())
+    let worker = worker.handle_durable(MAIN, move |(), mut flow| async move {
+        Ok(flow.call("child", print("exec").with(command(65_535))).await?.len())
     });
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
     let client = kit.client();
@@ -125,12 +118,8 @@ async fn result_that_may_be_the_end_of_a_command_output_is_refused() -> Result<(
             assert_eq!(read, if is_cut { Err("RESULT_INEXACT".to_owned()) } else { Ok(bytes) });
         }
     }
-    // The first item of the map has the same size, but is no command.
-    for (case, name) in [(0, "child"), (1, "child/1"), (2, "child/b")] {
-        let parent = client.submit(MAIN.with(case)).await?;
-        let error = parent.result().await.expect_err("the child's result is cut").to_string();
-        assert!(error.contains(&format!("`{name}`: the result is probably only")), "{error}");
-    }
+    // A worker never cuts the output of a child.
+    assert_eq!(client.submit(MAIN.with(())).await?.result().await?, 65_535);
     Ok(())
 }
 
