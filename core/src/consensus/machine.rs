@@ -244,8 +244,8 @@ impl Consensus {
         }
     }
 
-    /// Discards the log up to a local snapshot whose file is durable. Do not call this while
-    /// [`Self::transferring`], or the follower would need another snapshot (P10.3).
+    /// Discards the log up to a local snapshot whose file is durable. While
+    /// [`Self::transferring`], that follower will then need another snapshot (P10.3).
     pub fn compact(&mut self, meta: SnapshotMeta) {
         if let ConsensusStage::Running(group) = &mut self.stage {
             group.compact(meta);

@@ -227,13 +227,19 @@ impl Node {
             return;
         };
         snapshots.held_for += delay;
-        if raft.transferring() {
+        // A node that has joined can start only from a newer snapshot, so it must not wait for a
+        // follower whose disk may hang.
+        let has_joiner = raft
+            .snapshot()
+            .is_some_and(|meta| raft.progress().iter().any(|peer| !meta.members.contains(peer.id)));
+        if raft.transferring() && !has_joiner {
             return;
         }
         let kept = raft.snapshot_index()..saved.index;
         // Beyond this, another snapshot costs less than the entries.
         let bytes_max = snapshots.log_bytes_min.saturating_add(snapshots.size).saturating_mul(2);
-        let is_needed = snapshots.held_for < CATCH_UP_MAX
+        let is_needed = !has_joiner
+            && snapshots.held_for < CATCH_UP_MAX
             && raft.log_bytes() <= bytes_max
             && raft.progress().iter().any(|it| it.alive && kept.contains(&it.match_index));
         if is_needed {

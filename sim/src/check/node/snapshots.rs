@@ -5,7 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use dtask_core::api::Request;
-use dtask_core::consensus::{Envelope, EnvelopeBody, LogEntry, LogMetadata, RaftRole, Recovered};
+use dtask_core::consensus::{
+    Envelope, EnvelopeBody, LogEntry, LogMetadata, RaftRole, Recovered, SnapshotMeta,
+};
 use dtask_core::effect::{Effect, LogEvent};
 use dtask_core::id::Ticket;
 use dtask_core::node::Input;
@@ -38,6 +40,8 @@ pub(super) struct Snapshots {
     /// The index after which the log in memory begins, and the same for the log on disk.
     base: u64,
     written_base: u64,
+    /// The snapshot at `base`, as of the previous turn.
+    base_meta: Option<SnapshotMeta>,
     /// The size of each entry after `base`, and whether it is a membership change.
     entries: VecDeque<(u64, bool)>,
     log_bytes: u64,
@@ -68,7 +72,8 @@ impl Snapshots {
     pub(super) fn new(recovered: &Recovered) -> Self {
         let base = recovered.meta.as_ref().map_or(0, |meta| meta.index);
         let newest = (base, recovered.snapshot.iter().map(|piece| piece.len() as u64).sum());
-        let mut snapshots = Self { base, written_base: base, newest, ..Self::default() };
+        let base_meta = recovered.meta.clone();
+        let mut snapshots = Self { base, base_meta, written_base: base, newest, ..Self::default() };
         snapshots.append(&recovered.entries);
         snapshots
     }
@@ -197,10 +202,18 @@ impl Snapshots {
 
     fn check_compaction(&mut self, turn: &NodeTurn<'_>) -> Verdict {
         let raft = turn.node.consensus();
-        let is_sending = raft.transferring() && turn.role.role == RaftRole::Leader;
+        let has_joiner = self
+            .base_meta
+            .as_ref()
+            .is_some_and(|meta| raft.progress().iter().any(|peer| !meta.members.contains(peer.id)));
+        if self.base_meta.as_ref() != raft.snapshot() {
+            self.base_meta = raft.snapshot().cloned();
+        }
+        let is_sending = !has_joiner && raft.transferring() && turn.role.role == RaftRole::Leader;
         let now = turn.now.mono;
         self.held_for += self.held_at.map_or(Duration::ZERO, |at| now.since(at));
-        let is_catching_up = self.held_for.as_secs() < 10
+        let is_catching_up = !has_joiner
+            && self.held_for.as_secs() < 10
             && self.log_bytes <= 2 * (turn.config.snapshot_log_bytes_min + self.newest.1)
             && raft.progress().iter().any(|peer| {
                 peer.alive && self.base <= peer.match_index && peer.match_index < self.newest.0
