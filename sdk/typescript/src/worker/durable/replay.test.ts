@@ -445,7 +445,7 @@ test('a guard is committed with the next write, unless the cluster is below feat
     [() => {}, []],
     [nap, ['v2#changed nap']],
     [(flow) => flow.step('pay', pay), ['v2#changed #started', 'pay']],
-    [(flow) => flow.map('all', 'child', [1, 2]), ['v2#changed all', 'all/0 all/1']],
+    [(flow) => flow.map('all', 'child', [1, 2]), ['v2#changed all all/0 all/1']],
     [(flow) => flow.loop('once', 0, guarded), ['v2#changed once']],
   ];
   for (const [next, writes] of cases) {
