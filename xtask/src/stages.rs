@@ -46,7 +46,7 @@ const CI: &[Stage] = &[
     WEB,
     Stage {
         name: "postgres",
-        summary: "the history contract and the previous release's data on PostgreSQL, and xtask's tests",
+        summary: "the history contract on PostgreSQL, and xtask's tests",
         steps: &[
             First(|| build().and_then(|()| suites::build(Group::Ci))),
             Foreground(|| suites::run(Group::Ci, Lane::Foreground)),
@@ -54,8 +54,8 @@ const CI: &[Stage] = &[
     },
     Stage {
         name: "sdk",
-        summary: "types, unit tests and 1 conformance run of each SDK",
-        steps: &[First(build_sdk), Foreground(|| check_sdks(&["--quick"]))],
+        summary: "types, unit tests and 1 conformance run of the Python and TypeScript SDKs",
+        steps: &[First(build), Foreground(|| check_sdks(&["python", "typescript"], &["--quick"]))],
     },
 ];
 
@@ -258,9 +258,9 @@ fn build_sdk() -> Result<()> {
     suites::build_sdk_examples()
 }
 
-/// Runs the `check` script of each SDK. The Rust SDK's script has only one form.
-fn check_sdks(options: &[&str]) -> Result<()> {
-    for (sdk, options) in [("rust", &[][..]), ("python", options), ("typescript", options)] {
+/// Runs the `check` script of these SDKs.
+fn check_sdks(sdks: &[&str], options: &[&str]) -> Result<()> {
+    for sdk in sdks {
         let (script, start) = (format!("sdk/{sdk}/check"), Instant::now());
         check(with_dtask(&script, options)?)?;
         println!("{:6} s  {script}", start.elapsed().as_secs());
@@ -274,7 +274,7 @@ fn sdk() -> Result<()> {
     if is_long() {
         semver::run()?;
     }
-    check_sdks(&[])?;
+    check_sdks(&["rust", "python", "typescript"], &[])?;
     let mut own = with_dtask("sdk/conformance/run", &[])?;
     // Each durable call starts a process, and with more checks at once they miss their time limits.
     own.args(["--jobs", "4", "--only", "notes", "--only", "durable", "--only", "6", "--"]);

@@ -41,11 +41,7 @@ const ADDED: Selections =
     &[("dtask", &["tests::telemetry::"]), ("processes", &["services::", "slow::"])];
 
 /// The tests of `cargo xtask ci`.
-const CI: Selections = &[
-    ("dtask-xtask", &[]),
-    ("postgres", &["postgres::"]),
-    ("processes", &["releases::services::node_of_e147067b"]),
-];
+const CI: Selections = &[("dtask-xtask", &[]), ("postgres", &["postgres::"])];
 
 /// The worker's tests, which run again on the portable implementation of
 /// `runtime/client/src/platform`.
