@@ -3,8 +3,10 @@
 //! This module generates the API descriptions itself, because `cargo-semver-checks` would ignore
 //! the lock files and check every dependency twice.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf, absolute};
+use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -12,6 +14,7 @@ use crate::command::{cargo, check, succeeds};
 use crate::compat::{PREVIOUS, export};
 
 const FOLDER: &str = "target/semver";
+const BREAKS: &str = "sdk/rust/breaks.txt";
 
 pub(crate) fn run() -> Result<()> {
     ensure!(
@@ -28,7 +31,30 @@ pub(crate) fn run() -> Result<()> {
     // Without a release type, a new 0.x version would be allowed to break anything.
     let mut compare = cargo(&["semver-checks", "--release-type=minor"]);
     compare.arg("--baseline-rustdoc").arg(baseline).arg("--current-rustdoc").arg(current);
-    check(compare).with_context(|| format!("the SDK breaks the API of release {PREVIOUS}"))
+    let ended = compare.stderr(Stdio::inherit()).output()?;
+    let report = String::from_utf8(ended.stdout)?;
+    print!("{report}");
+    // The report lists each finding on an indented line, which starts with its item's path.
+    let findings = report.split("Failed in:\n").skip(1);
+    let findings = findings.flat_map(|it| it.lines().map_while(|line| line.strip_prefix("  ")));
+    let found = BTreeSet::from_iter(findings.filter_map(|it| it.split([' ', ',']).next()));
+    ensure!(ended.status.success() || !found.is_empty(), "cargo-semver-checks has failed");
+    let listed = fs::read_to_string(BREAKS)?;
+    ensure!(
+        found == intended(&listed)?,
+        "the SDK's breaks of the API of release {PREVIOUS} are not exactly those in {BREAKS}"
+    );
+    Ok(())
+}
+
+/// The items in the text of [`BREAKS`], whose entries must be in the changelog.
+fn intended(listed: &str) -> Result<BTreeSet<&str>> {
+    let changelog = fs::read_to_string("CHANGELOG.md")?;
+    let changelog = Vec::from_iter(changelog.split_whitespace()).join(" ");
+    for cited in listed.lines().filter_map(|line| line.strip_prefix("changelog: ")) {
+        ensure!(changelog.contains(cited), "CHANGELOG.md lacks {cited:?}, which {BREAKS} cites");
+    }
+    Ok(listed.lines().filter(|line| line.starts_with("dtask::")).collect())
 }
 
 /// Writes the rustdoc JSON of the SDK in `workspace` to `file`, and returns that path.

@@ -2,6 +2,7 @@
 
 use std::any::{Any, type_name};
 use std::collections::BTreeMap;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -32,6 +33,10 @@ pub struct Context {
     /// Lets a step that has timed out wait until all clones of its context are dropped.
     _in_use: Option<watch::Receiver<()>>,
 }
+
+// The worker goes on using its resources after a handler has panicked, so a caller may too.
+impl UnwindSafe for Context {}
+impl RefUnwindSafe for Context {}
 
 /// A value of [`Worker::resource`](crate::Worker::resource).
 pub(crate) type Resource = Arc<dyn Any + Send + Sync>;
