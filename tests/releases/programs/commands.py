@@ -67,7 +67,7 @@ def isolated(words: Sequence[str | Path], folder: Path, log: Path, variables: Ma
 def with_server(script: str) -> list[str]:
     """The command that runs a shell script, up to its first failure, while `dtask dev` serves the default ports."""
     start = """
-        dtask dev --dir "$TMPDIR/data" > "$TMPDIR/banner" &
+        dtask dev > "$TMPDIR/banner" &
         until grep -qs gRPC "$TMPDIR/banner"; do kill -0 $!; sleep 0.1; done
         set -x
     """
