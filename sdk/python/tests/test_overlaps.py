@@ -150,6 +150,18 @@ def test_process_with_a_stuck_thread_is_replaced_after_at_most_once_tasks(
         assert worker.process.wait(30) == 0
 
 
+def test_at_most_once_task_outlasts_the_lease_of_a_stuck_attempt(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
+    with start(dtask_scheduler, tmp_path, *COMMAND, "--lease", "15s") as worker:
+        payout = worker.submit("waits_once", {"file": "pay"})
+        wait_until(lambda: trace(worker, payout))
+        stuck = submit(worker, "hangs", timeout="1s")
+        time.sleep(42)
+        assert len(trace(worker, stuck)) == 1
+        (tmp_path / "pay").touch()
+        payout.result(30)
+        stuck.result(60)
+
+
 def test_worker_resumes_if_stuck_work_ends_during_its_drain(dtask_scheduler: Scheduler, tmp_path: Path) -> None:
     with start(dtask_scheduler, tmp_path, "-m", "overlap_tasks", STUCK_AFTER="2") as worker:
         payout = worker.submit("waits_once", {"file": "pay"})

@@ -1,10 +1,10 @@
 //! Models a leader's leases and run timeouts by that leader's monotonic clock, from the frames that
 //! it exchanges with workers. S68 requires that none ends early; `duties.rs` that each does end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dtask_core::frame::{LeaderFrame, WorkerFrame};
+use dtask_core::frame::{Hello, LeaderFrame, WorkerFrame};
 use dtask_core::id::{InstanceId, SessionId, Token};
 use dtask_core::spec::StopReason;
 use dtask_core::state::State;
@@ -51,6 +51,7 @@ pub(super) struct LeaseTracker {
     heartbeats: BTreeMap<SessionId, (u64, Vec<Token>)>,
     /// When each worker last sent a frame.
     heard: BTreeMap<InstanceId, Instant>,
+    draining: BTreeSet<SessionId>,
 }
 
 impl TimeRange {
@@ -68,8 +69,14 @@ impl LeaseTracker {
         frame: &WorkerFrame,
     ) {
         self.heard.insert(instance, now);
-        if let WorkerFrame::Heartbeat { seq, tokens } = frame {
-            self.heartbeats.insert(session, (*seq, tokens.clone()));
+        match frame {
+            WorkerFrame::Heartbeat { seq, tokens } => {
+                self.heartbeats.insert(session, (*seq, tokens.clone()));
+            }
+            WorkerFrame::Draining | WorkerFrame::Hello(Hello { draining: true, .. }) => {
+                self.draining.insert(session);
+            }
+            _ => {}
         }
     }
 
@@ -141,7 +148,7 @@ impl LeaseTracker {
                     let granted = Duration::from_millis(*lease_ttl_ms);
                     hold!("S68", granted == lease.ttl, "{granted:?} is granted for {lease:?}");
                 }
-                self.l16_stopped_leases_are_not_renewed(now, extends)?;
+                self.l16_stopped_leases_are_not_renewed(now, session, extends)?;
             }
             LeaderFrame::Stop { token, why } => {
                 if let Some(lease) = self.open.get_mut(token) {
@@ -172,17 +179,29 @@ impl LeaseTracker {
                     });
                     hold!("S68", !is_live || extends.contains(token), "{token} is not renewed");
                 }
-                self.l16_stopped_leases_are_not_renewed(now, extends)?;
+                self.l16_stopped_leases_are_not_renewed(now, session, extends)?;
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn l16_stopped_leases_are_not_renewed(&mut self, now: TimeRange, renewed: &[Token]) -> Verdict {
+    fn l16_stopped_leases_are_not_renewed(
+        &mut self,
+        now: TimeRange,
+        session: SessionId,
+        renewed: &[Token],
+    ) -> Verdict {
         for token in renewed {
             let Some(lease) = self.open.get(token) else { continue };
-            let stop_by = lease.stopped.map(|at| at.latest + STOP_PATIENCE);
+            let is_live_neighbor = |it: &LeaseModel| {
+                it.instance == lease.instance
+                    && it.stopped.is_none_or(|at| at.latest >= now.earliest)
+            };
+            // S137 is the only exception.
+            let stop_by = lease.stopped.map(|at| at.latest + STOP_PATIENCE).filter(|_| {
+                !(self.draining.contains(&session) && self.open.values().any(is_live_neighbor))
+            });
             let is_over = lease.terminated.into_iter().chain(stop_by).any(|at| at < now.earliest);
             hold!("L16", !is_over, "token {token} is renewed at {now:?}: {lease:?}");
             self.renew(now, *token);

@@ -55,6 +55,8 @@ catalog! {
     ResultOvertakesOutput: "A worker reports a result before an attached reader has all output.",
     TimeoutLeaksSlot: "A worker loses a slot whenever a handler times out.",
     DrainingWorkerGetsWork: "The leader assigns attempts to a worker that is draining.",
+    StuckAttemptEndsNeighbor: "A stopped attempt loses its lease while its worker finishes others.",
+    RefusedAppWinsFailover: "A new leader admits whichever of two applications connects first.",
 
     // Requests
     ResendCreatesSecondTask: "A marked resend of a deleted task creates it again.",

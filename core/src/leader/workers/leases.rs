@@ -39,6 +39,7 @@ pub struct Lease {
     expires: Instant,
     /// Set by a stop: the time after which the lease is not extended.
     stop_by: Option<Instant>,
+    is_terminated: bool,
 }
 
 /// The worker that gets a lease, and the duration of that worker's leases.
@@ -109,6 +110,7 @@ impl Leases {
             ttl,
             expires: now + ttl,
             stop_by: None,
+            is_terminated: false,
         };
         self.open.insert(token, lease);
         self.by_instance.insert((instance, token));
@@ -137,6 +139,25 @@ impl Leases {
         if let Some(lease) = self.open.get_mut(&token) {
             lease.timeout = None;
             lease.stop_by = Some(lease.stop_by.map_or(by, |earlier| earlier.min(by)));
+            lease.is_terminated |= why == StopReason::Terminated;
+        }
+    }
+
+    /// Allows one more renewal of a draining worker's stopped attempts, if it still runs another.
+    /// A worker whose handler ignores a stop must end its process before that lease expires, and
+    /// would otherwise cut off the at-most-once attempts beside it. Upholds S137.
+    pub fn spare_stopped(&mut self, now: Instant, instance: InstanceId) {
+        let is_live = |it: &Lease| it.stop_by.is_none() && !it.closing && !it.is_over(now);
+        if !self.held_by(instance).any(|(_, lease)| is_live(lease)) {
+            return;
+        }
+        for (_, token) in self.by_instance.range((instance, Token(0))..=(instance, Token(u64::MAX)))
+        {
+            if let Some(Lease { stop_by: Some(by), is_terminated: false, .. }) =
+                self.open.get_mut(token)
+            {
+                *by = (*by).max(now + Duration::from_micros(1));
+            }
         }
     }
 

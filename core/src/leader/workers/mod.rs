@@ -163,6 +163,16 @@ impl Workers {
                 return None;
             }
             let instance = hello.instance;
+            // Upholds S135: a worker that the previous leader refused must not take the place of
+            // the application that it admitted. The worker connects again.
+            if !hello.app.is_empty()
+                && state.instance(instance).is_none()
+                && self.registry.awaits_former_workers(now.mono, &self.sessions)
+                && !Bug::RefusedAppWinsFailover.is_on()
+            {
+                out.push(Effect::CloseSession { session: id });
+                return None;
+            }
             if !self.sessions.hello(now.mono, id, hello, out) {
                 return None;
             }
@@ -315,6 +325,10 @@ impl Workers {
         for token in tokens {
             // The worker has this attempt, so it was delivered before the congestion began.
             self.deliveries.forget(instance, *token);
+        }
+        let session = self.sessions.id_of(instance).and_then(|id| self.sessions.session(id));
+        if session.is_some_and(|it| it.hello.draining) && !Bug::StuckAttemptEndsNeighbor.is_on() {
+            self.leases.spare_stopped(now, instance);
         }
         let leases = &mut self.leases;
         tokens.iter().copied().filter(|token| leases.extend(now, *token, instance)).collect()

@@ -19,6 +19,10 @@ const RETIRE_AFTER: Duration = Duration::from_secs(300);
 /// How long the workers of a frozen or partitioned leader may take to find this one.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(15);
 
+/// The part of that time for which the new workers of a named application wait. A worker leaves a
+/// silent leader after 2 s, and a restarted node must not delay new workers for much longer.
+const PRECEDENCE: Duration = Duration::from_secs(3);
+
 /// The worker instances that are waiting to be registered or retired.
 #[derive(Debug, Default)]
 pub(in crate::leader) struct InstanceRegistry {
@@ -30,14 +34,14 @@ pub(in crate::leader) struct InstanceRegistry {
     next_scan: Option<Instant>,
     /// A registration was refused, so the next scan retires idle instances without waiting.
     full: bool,
-    /// Until this time, the previous leader's workers may still be reconnecting.
-    reconnect_until: Option<Instant>,
+    /// When this leader began to serve.
+    woke_at: Option<Instant>,
 }
 
 impl InstanceRegistry {
     /// Starts the term, and marks each registered instance without a session as idle.
     pub(super) fn wake(&mut self, now: Instant, state: &State, sessions: &Sessions) {
-        self.reconnect_until = Some(now + RECONNECT_WINDOW);
+        self.woke_at = Some(now);
         for (instance, ..) in state.instances() {
             if sessions.id_of(instance).is_none() {
                 self.on_disconnect(now, instance);
@@ -52,9 +56,17 @@ impl InstanceRegistry {
         now: Instant,
         sessions: &Sessions,
     ) -> bool {
-        let here = |instance: &InstanceId| sessions.id_of(*instance).is_some();
-        self.reconnect_until.is_none_or(|until| until <= now)
-            || self.idle.keys().all(here) && sessions.iter().all(|(_, it)| it.active)
+        self.woke_at.is_none_or(|at| at + RECONNECT_WINDOW <= now)
+            || self.are_all_connected(sessions) && sessions.iter().all(|(_, it)| it.active)
+    }
+
+    /// Whether a worker that the previous leader admitted may be about to reconnect.
+    pub(super) fn awaits_former_workers(&self, now: Instant, sessions: &Sessions) -> bool {
+        self.woke_at.is_none_or(|at| now < at + PRECEDENCE && !self.are_all_connected(sessions))
+    }
+
+    fn are_all_connected(&self, sessions: &Sessions) -> bool {
+        self.idle.keys().all(|instance| sessions.id_of(*instance).is_some())
     }
 
     /// Retires idle instances early because the registry is full. Otherwise the instances of a

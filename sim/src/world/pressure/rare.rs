@@ -31,6 +31,8 @@ pub(super) fn run(rng: &mut Rng) -> Verdict {
     l21_cron_changes_have_a_budget()?;
     s43_only_invalid_workers_are_refused()?;
     s135_apps_share_no_type_on_a_queue(rng)?;
+    s135_admitted_app_keeps_its_place()?;
+    s137_stopped_attempt_waits_for_a_drain()?;
     s90_stopping_leader_takes_no_work()
 }
 
@@ -196,6 +198,49 @@ fn s135_apps_share_no_type_on_a_queue(rng: &mut Rng) -> Verdict {
         if connected.len() > 2 {
             rig.disconnect(connected.remove(0).0);
         }
+    }
+    Ok(())
+}
+
+/// S135: a refused app does not take the admitted one's place by reaching a new leader first.
+fn s135_admitted_app_keeps_its_place() -> Verdict {
+    let mut rig = Rig::start(|_| {})?;
+    let worker = |number, app: &str| Hello { app: app.into(), ..hello(number, 1) };
+    rig.connect(worker(0, "shop"));
+    rig.run_for(3 * STEP)?;
+    for (newcomer, does_return) in [(1, true), (2, false)] {
+        rig.restart(SECOND);
+        while !rig.is_idle() {
+            rig.turn(STEP)?;
+        }
+        rig.connect(worker(newcomer, "blog"));
+        rig.run_for(2 * SECOND)?;
+        let former = does_return.then(|| rig.connect(worker(0, "shop")));
+        rig.run_for(2 * SECOND)?;
+        let again = rig.connect(worker(newcomer, "blog"));
+        rig.run_for(3 * STEP)?;
+        let admitted = Vec::from_iter(rig.workers.keys().copied());
+        hold!("S135", admitted == [former.unwrap_or(again)], "{admitted:?} after {former:?}");
+    }
+    Ok(())
+}
+
+/// S137: a stopped attempt keeps its lease exactly while its draining worker runs another.
+fn s137_stopped_attempt_waits_for_a_drain() -> Verdict {
+    let mut rig = Rig::start(|_| {})?;
+    let session = rig.connect(Hello { lease: 30 * SECOND, ..hello(0, 2) });
+    for id in ["neighbor", "stuck"] {
+        rig.submit([task(id, TaskDraft::default())]);
+        rig.run_for(SECOND)?;
+    }
+    rig.mutate(Mutation::Cancel { id: "stuck".into(), run: None, request: None, retry: false });
+    rig.run_for(20 * SECOND)?;
+    rig.feed(Input::Worker { session, frame: WorkerFrame::Draining });
+    for still_open in [2, 0] {
+        rig.run_for(40 * SECOND)?;
+        let open = rig.state().open_attempts().count();
+        hold!("S137", open == still_open, "{open} attempts are open, not {still_open}");
+        rig.finish(session, 1, AttemptOutcome::Succeeded);
     }
     Ok(())
 }

@@ -173,8 +173,14 @@ class Host:
     def _check_stuck(self, now: float) -> None:
         """Empties the process if it holds work that cannot be stopped, so that its end harms no other task."""
         running = self._attempts.running.values()
-        now -= 0 if self._replace else EXIT_DELAY
-        stuck = [it for it in running if it.spawned and now >= it.spawned.stuck_at]
+        since = now - (0 if self._replace else EXIT_DELAY)
+        # The leader renews a stopped attempt's lease again once the worker drains, so that must come first.
+        renewed = now + lease.STOP_GRACE - self._attempts.fence.ask
+        stuck = [
+            it
+            for it in running
+            if it.spawned and (since >= it.spawned.stuck_at or (it.forgotten and renewed >= it.lease_from))
+        ]
         if stuck and not self._has_stuck_work:
             log.error(
                 "%s has work that cannot be stopped; the worker lets at-most-once tasks finish, "
