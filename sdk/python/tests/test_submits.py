@@ -262,10 +262,20 @@ def test_number_that_may_be_text_is_read_only_in_the_form_of_another_sdk(text):
         dtask.values.from_result(text.encode(), "a", "exec")
 
 
-@pytest.mark.parametrize("data", ["x" * 4_095, object(), float("nan"), LATER], ids=["large", "object", "nan", "time"])
-def test_progress_refuses_data_that_would_not_arrive(data):
-    with pytest.raises(dtask.ValueRefused, match="progress data"):
-        run(dtask.App().task("noisy")(lambda: dtask.Context.current().progress(1, "note", data)))
+@pytest.mark.parametrize("data", ["x" * 4_095, object(), float("nan")], ids=["large", "object", "nan"])
+def test_progress_is_reported_without_data_that_cannot_be_sent(data):
+    def noisy(context: dtask.Context) -> None:
+        for percent in (1, 2):
+            context.progress(percent, "note", data)
+
+    ended = run(dtask.App().task("noisy")(noisy))
+    assert (ended.outcome, ended.attempts, ended.progress) == ("succeeded", 1, dtask.Progress(2, "note"))
+    assert ended.log.count("without its data") == 1
+
+
+def test_progress_data_arrives_in_its_json_form():
+    ended = run(dtask.App().task("dated")(lambda: dtask.Context.current().progress(1, "", (date.min, Decimal(2)))))
+    assert ended.progress.data == ["0001-01-01", "2"]
 
 
 def test_hook_gets_default_arguments_and_none_that_do_not_fit():

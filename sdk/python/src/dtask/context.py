@@ -89,7 +89,7 @@ class Context:
         "timezone", "queue", "tags", "traceparent", "tracestate",
         "_scheduled_for_us", "_started_us", "_timeout_ms", "_write", "_waiter", "_upstreams", "_saved",
         "_saved_guard", "_error", "_progress", "_rules", "_flow", "_is_only_step_stopped",
-        "_moved_from_us", "_store", "_stored",
+        "_moved_from_us", "_store", "_stored", "_has_dropped_data",
     )  # fmt: skip
 
     def __init__(
@@ -154,6 +154,7 @@ class Context:
         self._error: BaseException | None = None
         self._progress: tuple[int, str, bytes] | None = None
         """`last_progress` and the JSON of its data."""
+        self._has_dropped_data = False
         self._rules = _DEFAULT_RULES
         self._flow: Flow | None = None
         self._store: Store | None = None
@@ -278,12 +279,16 @@ class Context:
     def progress(self, percent: float, note: str = "", data: object = None) -> None:
         """Reports progress from 0 to 100, with up to 4 KiB of JSON `data`. It is cheap: only the latest is sent.
 
-        Raises ValueRefused if `data` is larger, or is not of JSON's own types.
+        Other data is dropped with a line in the attempt's log, because an error would make the task repeat its work.
         """
-        name = "progress data"
-        body = b"" if data is None else values.to_json(self._saved_guard(Any).prepare(data, name), name)
-        if (size := len(body)) > PROGRESS_DATA_BYTES_MAX:
-            raise ValueRefused(f"the progress data is {size} bytes; reduce it to {PROGRESS_DATA_BYTES_MAX} or less")
+        try:
+            body = b"" if data is None else values.to_json(data, "progress data")
+            if (size := len(body)) > PROGRESS_DATA_BYTES_MAX:
+                raise ValueRefused(f"the progress data is {size} bytes, but the limit is {PROGRESS_DATA_BYTES_MAX}")
+        except ValueRefused as error:
+            if not self._has_dropped_data:
+                self.log(f"{error}; the progress is reported without its data")
+            body, self._has_dropped_data = b"", True
         cut = note.encode(errors="replace")[:NOTE_BYTES_MAX].decode(errors="ignore")
         self.last_progress = (int(min(100, max(0, percent))), cut)
         self._progress = (*self.last_progress, body)
