@@ -62,8 +62,8 @@ export interface Context {
   save(value: unknown): void;
   /**
    * Reports progress from 0 to 100, with up to 4 KiB of JSON in `data`. Clients see it within a second, and the
-   * last value is kept when the attempt ends. It is cheap, because only the latest value is sent. It throws
-   * for data that is larger or inexact.
+   * last value is kept when the attempt ends. It is cheap, because only the latest value is sent. A worker drops
+   * larger or inexact data with a warning, and `attempt`, `run` and `inline` throw.
    */
   progress(percent: number, note?: string, data?: unknown): void;
 }

@@ -10,6 +10,7 @@ import { promisify } from 'node:util';
 import { Client, steps, task, type Outcome } from 'dtask';
 import { inline, run, startScheduler } from 'dtask/testing';
 import { z } from 'zod';
+import { warningsOf } from './warnings.js';
 
 const echo = task('echo', (value: unknown) => value);
 const strict = task('strict', () => {}, { schema: z.number() });
@@ -71,10 +72,16 @@ test('exact values accept an object that has only data', async () => {
   );
 });
 
-test('progress data that cannot be sent fails the task without a retry', async () => {
-  const job = await client.submit(report, undefined);
-  await assert.rejects(job.result(), { detail: /^the progress data has 5002 bytes/ });
-  assert.equal((await client.wait(job.id)).attempts, 1);
+test('progress data that cannot be sent is dropped with one warning', async () => {
+  const warnings = await warningsOf(async () => {
+    const job = await client.submit(report, undefined);
+    assert.deepEqual([await job.result(), await job.progress()], [1, { percent: 50, note: 'half' }]);
+  });
+  assert.match(warnings.join('\n'), /^the progress of task report .*5002 bytes.*$/);
+});
+
+test('progress data that a worker would drop fails a test', async () => {
+  await assert.rejects(run(report, undefined), /the progress data has 5002 bytes/);
 });
 
 test("a worker runs under Jest's fake timers, and recognizes Node's own errors", async () => {

@@ -187,6 +187,8 @@ export async function runAssignment(
   const defaults = ASSIGNMENT.decode(Buffer.alloc(0));
   const assignment = { ...defaults, token: nextToken(), run: 1, storesErrorClass: true, ...given };
   const tried = new Attempt(assignment, 0, 0, 0);
+  // `check` replays the runs of a real cluster, so it must not be stricter than their worker.
+  tried.notes.isStrict = !writes;
   const done = new AbortController();
   const late = new Promise<never>((_, reject) => {
     const stop = async (halt: Halt) => {
