@@ -293,7 +293,9 @@ fn unusable_202_fails_without_a_retry_and_a_wrong_call_diverges() -> Result<()> 
         (as_is(json!([step])), "has no outcome for it"),
         (json!([one(json!({"step": "a"}))]), "calls[0].input: is required"),
         (json!([secret]), "value of a secret"),
-        (json!([one(step.clone()), [200, "done"]]), "finished without listing its calls"),
+        (json!([one(step.clone()), [200, "done"]]), "200 OK without listing its calls"),
+        (json!([[200, {"calls": [step]}]]), "200 OK without listing its calls"),
+        (json!([[200, "down for maintenance"]]), "200 OK without listing its calls"),
     ];
     for (number, (response, _)) in cases.iter().enumerate() {
         service.submit(&format!("case{number}"), json!([response]))?;

@@ -151,8 +151,8 @@ impl HttpSettings {
             }
             let expected = &call.expect_status;
             if expected.contains(&status.as_u16()) || expected.is_empty() && status.is_success() {
-                if let Some(refusal) = flow.and_then(|it| it.refuse_plain_success()) {
-                    return Some(refusal);
+                if flow.is_some() {
+                    return Some(durable::refuse_plain_success(status));
                 }
                 return Some(success(response, &summary, mask, log, stop).await);
             }

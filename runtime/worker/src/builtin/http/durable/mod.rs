@@ -21,8 +21,8 @@ use dtask_core::id::RunNumber;
 use dtask_core::spec::durable::{JournalChanges, JournalEntry, WriteResult};
 use dtask_core::worker::HandlerExit;
 use dtask_core::worker::durable::{Answer, Call, Replay};
-use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
@@ -141,13 +141,6 @@ impl HttpFlow {
             if call.upstreams { with_upstreams(&body, &assignment.upstreams) } else { body.into() };
         call.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         Ok(())
-    }
-
-    /// The divergence for a success status other than 202, if the request has carried outcomes. The
-    /// function may have taken one for another call, and only a list of its calls can show that.
-    pub(super) fn refuse_plain_success(&self) -> Option<HandlerExit> {
-        let reason = r#"the function has finished without listing its calls, so their inputs cannot be compared; respond with 202 and {"calls":[…],"result":…}"#;
-        (!self.journal.is_empty()).then(|| refused(reason.to_owned()))
     }
 
     /// Commits the calls of a 202 response. Returns how the attempt ends, or `None` if the journal
@@ -299,6 +292,14 @@ impl HttpFlow {
         );
         Ok(committed)
     }
+}
+
+/// The divergence for a success status other than 202. It may come from a maintenance page, or from a
+/// function that has taken an outcome for another call's. Only a list of calls can show either.
+pub(super) fn refuse_plain_success(status: StatusCode) -> HandlerExit {
+    refused(format!(
+        r#"the service has returned {status} without listing its calls; respond with 202 and {{"calls":[…]}}, and add "result" once the function has finished"#
+    ))
 }
 
 fn not_announced(name: &str) -> String {
