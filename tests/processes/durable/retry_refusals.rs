@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::durable::script_cluster::Scripts;
 
 const FROM_FAILED: &str = "--from /failed";
+const ALL_STEPS: &str = "--all-steps";
 
 /// Checks that a plain retry is refused with each of `causes` and with `way_out`, and takes that.
 fn retry_after_refusal(scripts: &Scripts, id: &str, causes: &[&str], way_out: &str) -> Result<()> {
@@ -86,23 +87,24 @@ fn work_that_no_compensation_covers_is_repeated_only_on_request() -> Result<()> 
     let pay = "dtask flow step pay -- true; false";
     let child = format!("{end} || dtask flow call pay --durable --max-retries 0 -- sh -c '{pay}'");
     let (done, doubt) = ("`mail` has no `undo`", "`ship` may have had its effect");
+    let all = "would repeat `a`, `b`, `c`, `ship`:";
     let cases = [
-        ("done", format!("{undo}; step reserve; step mail; {end}"), &[done][..], "--all-steps"),
-        ("empty", format!("{undo}; {empty}; step mail; {end}"), &[done], "--all-steps"),
-        ("both", format!("{undo}; step reserve; step mail; {ship}"), &[done, doubt], FROM_FAILED),
-        ("early", format!("step a; {undo}; step b; {ship}"), &["`a`", doubt], "--from unreserve"),
-        ("child", format!("{undo}; step reserve; {child}"), &["so repeat `pay`"], FROM_FAILED),
-        ("covered", format!("{undo}; {child}"), &[], ""),
-        ("undone", format!("{undo}; step reserve; dtask flow undo back -- true; {ship}"), &[], ""),
+        ("done", format!("{undo}; step reserve; step mail; {end}"), &[done][..]),
+        ("empty", format!("{undo}; {empty}; step mail; {end}"), &[done]),
+        ("both", format!("{undo}; step reserve; step mail; {ship}"), &[done, doubt]),
+        ("early", format!("step a; step b; {undo}; step c; step c; {ship}"), &[all, doubt]),
+        ("child", format!("{undo}; step reserve; {child}"), &["so repeat `pay`"]),
+        ("covered", format!("{undo}; {child}"), &[]),
+        ("undone", format!("{undo}; step reserve; dtask flow undo back -- true; {ship}"), &[]),
     ];
     for (id, script, ..) in &cases {
         scripts.submit(id, "--max-retries 0", &format!("set -e; {script}"))?;
     }
-    for (id, _, causes, way_out) in &cases {
+    for (id, _, causes) in &cases {
         scripts.until(id, "failed")?;
         match causes {
             [] => drop(scripts.cli(&format!("task retry {id}"))?),
-            _ => retry_after_refusal(&scripts, id, causes, way_out)?,
+            _ => retry_after_refusal(&scripts, id, causes, ALL_STEPS)?,
         }
     }
     cases.iter().try_for_each(|(id, ..)| scripts.until(id, "succeeded"))
@@ -138,7 +140,7 @@ fn http_function_without_a_recorded_start_gets_new_keys_only_on_request() -> Res
             .cli(&format!("submit http --durable --id {id} --max-retries 0 --payload {payload}"))?;
     }
     cases.iter().try_for_each(|(id, _)| scripts.until(id, "failed"))?;
-    retry_after_refusal(&scripts, "saga", &["its last request"], FROM_FAILED)?;
+    retry_after_refusal(&scripts, "saga", &["its last request"], ALL_STEPS)?;
     retry_after_refusal(&scripts, "parent", &["the child `c`", "its last request"], FROM_FAILED)?;
     let payload = json!({"url": url});
     let options = "--durable --cron @yearly --max-retries 0";

@@ -122,9 +122,9 @@ pub(super) fn other_input(kind: EntryKind, name: &str) -> Halt {
     let or_type = if matches!(kind, EntryKind::Child | EntryKind::Undo) { " or type" } else { "" };
     super::refused(&format!(
         "the code gave the {} `{name}` another input{or_type} than before, so it could get another \
-         call's result; take whatever varies between attempts from a step, then cancel this run and \
-         submit it again; only if the difference does not matter, set `any_input` (`--any-input`) \
-         on the call",
+         call's result; after a deploy, deploy the earlier code again; otherwise take whatever varies \
+         between attempts from a step, then cancel this run and submit a new task; only if the difference does \
+         not matter, set `any_input` (`--any-input`) on the call",
         kind.name()
     ))
 }

@@ -102,8 +102,8 @@ pub(crate) async fn note_reused(client: &Client, task: &v1::Task) {
     }
     if let Some(v1::JournalChange { name, .. }) = failure {
         out::note(&format!(
-            "that includes the failure of `{name}`, because a later call was recorded; to run it \
-             again with a new idempotency key, retry with --from"
+            "that includes the failure of `{name}`, because a later call was recorded; --from \
+             runs it again, but reuses the calls before it even if a later call has undone them"
         ));
     }
 }

@@ -1,6 +1,7 @@
 //! Finds the work that a run would repeat if it started over, and that may not have been undone.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::unfinished::is_work;
@@ -23,6 +24,16 @@ pub enum RepeatedWork {
 }
 
 impl JournalCopy {
+    /// The outermost names of all calls that have had an effect or may have, in order and each once.
+    pub fn work(&self) -> Vec<&str> {
+        let mut recorded = Vec::from_iter(self.entries.values().filter(|it| is_work(&it.entry)));
+        recorded.sort_by_key(|it| it.added);
+        let names = recorded.into_iter().map(|it| &*it.entry.name);
+        let names = names.chain(self.open_step().map(|(_, step)| &*step.name));
+        let mut seen = BTreeSet::new();
+        names.filter_map(|it| it.split(['/', '#']).next()).filter(|it| seen.insert(*it)).collect()
+    }
+
     /// One call of each kind. With `is_covered`, the compensation of an ancestor covers the run, so
     /// its work counts as undone, unless its own compensation has failed or was released.
     pub fn repeated_work(&self, is_covered: bool) -> Vec<RepeatedWork> {

@@ -8,7 +8,6 @@ use dtask_core::spec::role::{self, Role};
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 use dtask_core::state::{
     CopyError, CopyTarget, JournalCopy, OwnPayload, Repeat, RunInput, copy_has_entries,
-    copy_keeps_keys,
 };
 use dtask_history::read::RunQuery;
 
@@ -77,16 +76,19 @@ impl Api {
             key_run: (keeps_keys && !may_have_changed).then_some(run),
             payload: (asked == Repeat::Failed && !has_own_payload).then_some(&task.payload),
         };
+        let work = listed(&copy.work());
         let journal =
-            copy.finish(target).map_err(|error| refusal(&error, run, repeat, &effects))?;
+            copy.finish(target).map_err(|error| refusal(&error, run, repeat, &effects, &work))?;
         if view.status == TaskStatus::Succeeded
             && repeat == Repeat::Failed
             && copy_has_entries(&journal)
         {
             let detail = format!("run {run} has succeeded, so its retry would only replay results");
             return Err(needs_choice(detail));
+        } else if !effects.is_empty() && is_compensated {
+            return Err(may_not_be_undone(&effects.join("; "), &work));
         } else if !effects.is_empty() {
-            return Err(may_repeat(&effects, is_compensated && copy_keeps_keys(&journal)));
+            return Err(may_repeat(&effects));
         }
         let input = RunInput::of(task.serial, view, payload);
         Ok(RunInput { journal: Some(journal), revision: Some(task.revision), ..input })
@@ -157,7 +159,13 @@ pub(in crate::service) fn unusable(task: &TaskView) -> RunInput {
 
 /// The refusal of a retry whose journal cannot be reused. It also names the other `effects`, because
 /// its way out repeats them too.
-fn refusal(error: &CopyError, run: RunNumber, repeat: Repeat<'_>, effects: &[String]) -> ApiError {
+fn refusal(
+    error: &CopyError,
+    run: RunNumber,
+    repeat: Repeat<'_>,
+    effects: &[String],
+    work: &str,
+) -> ApiError {
     let cause = error.to_string();
     let others = effects.iter().filter(|it| **it != cause);
     let detail = others.fold(cause.clone(), |all, it| format!("{all}; {it}"));
@@ -165,23 +173,13 @@ fn refusal(error: &CopyError, run: RunNumber, repeat: Repeat<'_>, effects: &[Str
         CopyError::OtherPayload => return other_payload(detail),
         CopyError::Invalid => return incomplete(run, "is too large or damaged"),
         CopyError::Restored => return incomplete(run, "has two versions, because of a restore"),
-        CopyError::MaybeNotUndone { undo, .. } => {
-            let undo = dtask_core::spec::text::shell_operand(undo);
-            format!(
-                "`--from {undo}` reuses the calls before that `undo`, so pass it only if nothing has \
-                 undone them; if all were undone: {ALL_STEPS}"
-            )
-        }
-        CopyError::WithoutUndo(_) | CopyError::Released(_) => {
-            format!("if that is safe, or once you have undone it: {ALL_STEPS}")
-        }
+        CopyError::MaybeNotUndone { .. }
+        | CopyError::WithoutUndo(_)
+        | CopyError::Released(_)
+        | CopyError::NotUndone(_) => return may_not_be_undone(&detail, work),
         CopyError::InheritedIteration => {
             format!("name the outermost loop with `--from`, or {ALL_STEPS}")
         }
-        CopyError::NotUndone(_) => format!(
-            "first retry the compensation's own task, which `dtask task steps` shows; once that \
-             has succeeded: {ALL_STEPS}"
-        ),
         CopyError::Superseded(_) if repeat == Repeat::Failed => ALL_STEPS.into(),
         CopyError::UnknownCall(_)
         | CopyError::MapItem(_)
@@ -191,17 +189,34 @@ fn refusal(error: &CopyError, run: RunNumber, repeat: Repeat<'_>, effects: &[Str
     ApiError::invalid("all_steps", detail, hint)
 }
 
-/// The refusal of a plain retry that [`FROM_FAILED`] would accept. With `keeps_key`, that lets a step
-/// keep its idempotency key after a compensation.
-fn may_repeat(effects: &[String], keeps_key: bool) -> ApiError {
-    let rest = match keeps_key {
-        true => format!(
-            "so that the step that failed last keeps its idempotency key; if a compensation has \
-             undone that step: {ALL_STEPS}"
-        ),
-        false => "which repeats only the calls that this retry would".into(),
+/// The refusal of a plain retry after a compensation. Only the user knows what that has undone, so
+/// this names all the run's `work`, and advises the one way out that is right whatever remains.
+fn may_not_be_undone(causes: &str, work: &str) -> ApiError {
+    let detail = match work {
+        "" => causes.into(),
+        _ => format!("a retry would repeat {work}: {causes}"),
     };
-    let hint = format!("if that is safe, pass `--from {FROM_FAILED}` (or `from_step`), {rest}");
+    let hint = "check each call in `dtask task steps`, and undo every effect that remains, also of a \
+                call that failed; then pass `--all-steps` (or `all_steps`). `--from` can skip an \
+                effect that was undone";
+    ApiError::invalid("all_steps", detail, hint)
+}
+
+fn listed(calls: &[&str]) -> String {
+    const NAMED_MAX: usize = 12;
+    let named = Vec::from_iter(calls.iter().take(NAMED_MAX).map(|it| format!("`{it}`"))).join(", ");
+    match calls.len().saturating_sub(NAMED_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+/// The refusal of a plain retry that [`FROM_FAILED`] would accept.
+fn may_repeat(effects: &[String]) -> ApiError {
+    let hint = format!(
+        "if that is safe, pass `--from {FROM_FAILED}` (or `from_step`), which repeats only the calls \
+         that this retry would"
+    );
     ApiError::invalid("from_step", effects.join("; "), hint)
 }
 

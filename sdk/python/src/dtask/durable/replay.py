@@ -167,9 +167,9 @@ class Replay:
         self.mismatched_input = fingerprint
         return refused(
             f"the code gave the {_word(kind)} `{name}` another input{'' if kind in _WITH_BODY else ' or type'} than "
-            "before, so it could get another call's result; take whatever varies between attempts from a step or "
-            "flow.now(), then cancel this run and submit it again; only if the difference does not matter, use "
-            "flow.options(any_input=True)"
+            "before, so it could get another call's result; after a deploy, deploy the earlier code again; otherwise "
+            "take whatever varies between attempts from a step or flow.now(), then cancel this run and submit a new "
+            "task; only if the difference does not matter, use flow.options(any_input=True)"
         )
 
     def refuse(self, reason: str) -> None:

@@ -9,7 +9,8 @@ const FULL_NAME_BYTES_MAX = 512;
 /** The number of unread entries that a divergence names. */
 const NAMED_ENTRIES_MAX = 3;
 const INPUT_ADVICE =
-  'take whatever varies between attempts from a step, then cancel this run and submit it again; ' +
+  'after a deploy, deploy the earlier code again; ' +
+  'otherwise take whatever varies between attempts from a step, then cancel this run and submit a new task; ' +
   'only if the difference does not matter, set the option { anyInput: true } on the call';
 
 /** The function outside its loops, or one iteration of a loop. */
