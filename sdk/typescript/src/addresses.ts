@@ -1,7 +1,7 @@
 // Connects to a name with several addresses. Unlike Node.js, it does not abandon a slow one to try the next.
 import dns from 'node:dns';
 import { isIP } from 'node:net';
-import { clearTimeout, setImmediate, setTimeout } from './timers.js';
+import { any, clearTimeout, setImmediate, setTimeout } from './timers.js';
 
 /** Milliseconds after which the next address is tried as well. */
 const STAGGER = 200;
@@ -53,7 +53,7 @@ export async function race<Opened extends { close(): void }>(
       });
       clearTimeout(timer);
     }
-    return await Promise.any(tries);
+    return await any(tries);
   } finally {
     signal?.removeEventListener('abort', stopAll);
   }

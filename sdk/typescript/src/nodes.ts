@@ -6,7 +6,7 @@
 import type { Cluster } from './access.js';
 import { Connection } from './connection.js';
 import { outageEnds } from './outage.js';
-import { clearTimeout, nextTurn, performance, setTimeout, sleep } from './timers.js';
+import { any, clearTimeout, nextTurn, performance, race, setTimeout, sleep } from './timers.js';
 
 /** Milliseconds of silence before a node gets a health check, and the least time that it has to answer. */
 const QUIET = 200;
@@ -199,7 +199,7 @@ export class Nodes {
           () => false,
           () => false,
         );
-      const isStale = await Promise.race([checked, outageEnds(node.opened.peer, signal)]);
+      const isStale = await race([checked, outageEnds(node.opened.peer, signal)]);
       done.abort();
       if (isStale) this.#failOver(node, this.current);
     }
@@ -214,7 +214,7 @@ export class Nodes {
       void this.#answers(node, signal).then((isAnswered) => isAnswered && resolve(true));
     });
     const survives = async (milliseconds: number): Promise<boolean> =>
-      (await Promise.race([alive, pause(milliseconds)])) ||
+      (await race([alive, pause(milliseconds)])) ||
       node.quietSince !== quietSince ||
       node.closing.signal.aborted;
 
@@ -223,7 +223,7 @@ export class Nodes {
     const others = this.#servers
       .filter((server) => server !== node.server)
       .map(async (server) => ((await this.#answers(this.#node(server), signal)) ? server : Promise.reject()));
-    const successor = await Promise.race([alive, Promise.any(others).catch(() => undefined)]);
+    const successor = await race([alive, any(others).catch(() => undefined)]);
     if (typeof successor !== 'string') return undefined;
     if (!node.opened) return successor;
     if (performance.now() > this.#scaleUntil) this.#scale = 1;

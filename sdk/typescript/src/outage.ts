@@ -1,7 +1,7 @@
 // Notices the end of a network outage sooner than TCP does, which doubles its pause after each lost packet.
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { sleep } from './timers.js';
+import { race, sleep } from './timers.js';
 
 /** Milliseconds before the first probe, and between two probes. */
 const FIRST_PROBE = 500;
@@ -28,7 +28,7 @@ export async function outageEnds(address: string, signal: AbortSignal): Promise<
       () => true,
       (error: NodeJS.ErrnoException) => error.code === 'ECONNREFUSED',
     );
-    const isAnswered = await Promise.race([response, period]);
+    const isAnswered = await race([response, period]);
     socket.destroy();
     if (isAnswered && hasMissed) return !signal.aborted;
     hasMissed = !isAnswered;

@@ -30,3 +30,6 @@ export const hrtime = real(process, 'hrtime');
 export const performance = { now: nodePerformance.now.bind(nodePerformance) };
 /** The real `Date.now`. */
 export const wallClock = real(globalThis, 'Date').now;
+/** The originals, because a worker takes the branches of its wrappers for work of the calling handler. */
+export const race = Promise.race.bind(Promise);
+export const any = Promise.any.bind(Promise);

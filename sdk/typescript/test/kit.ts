@@ -1,11 +1,12 @@
 // What several tests need: free ports, and the program as a process that can be killed and started again.
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
-import { randomInt } from 'node:crypto';
+import { randomInt, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import type { TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { BatchRefused, type DTaskError, type Submitted } from 'dtask';
 
@@ -39,6 +40,22 @@ export function start(...words: string[]): ChildProcess {
   const child = spawn(program, words, { stdio: 'ignore' });
   process.once('exit', () => child.kill('SIGKILL'));
   return child;
+}
+
+/** Starts a worker with a queue of its own, and starts it again whenever it exits. */
+export function supervised(t: TestContext, servers: readonly string[], command: string[], lease = '90s') {
+  const queue = randomUUID();
+  const settings = { DTASK_SERVER: servers.join(), DTASK_QUEUE: queue, DTASK_NAME: queue };
+  const env = { ...process.env, ...settings, DTASK_LEASE: lease };
+  const exits: (number | string | null)[] = [];
+  const launch = (): ChildProcess =>
+    spawn(command[0]!, command.slice(1), { env, stdio: 'ignore' }).on('exit', (code, signal) => {
+      exits.push(code ?? signal);
+      child = launch();
+    });
+  let child = launch();
+  t.after(() => child.removeAllListeners('exit').kill('SIGKILL'));
+  return { queue, exits };
 }
 
 export async function kill(child: ChildProcess): Promise<void> {

@@ -28,6 +28,11 @@ const urlOf = (delay: number) => `http://127.0.0.1:${port}/${delay}`;
 const fail = () => sleep(20).then(() => Promise.reject(new Error('failed')));
 /** Like a query on a pooled connection, it has no timer or request of the attempt. */
 const query = (delay: number) => shared(() => sleep(delay));
+/** A timeout that does not use `Promise.race`, like that of the package p-timeout. */
+const limited = (work: Promise<unknown>, delay: number) =>
+  new Promise(
+    (resolve, reject) => (work.then(resolve, reject), setTimeout(reject, delay, new Error('late'))),
+  );
 const stopped = new AbortController();
 const { signal } = stopped;
 
@@ -36,20 +41,24 @@ const AWAITED: Record<string, (end: () => void) => Promise<unknown>> = {
   'a branch of Promise.all': (end) => Promise.all([query(SLOW).then(end), fail()]),
   'a branch of a nested Promise.all': (end) =>
     Promise.all(new Set([fail(), Promise.all([query(500).then(fail), query(1_000).then(end)])])),
-  'the loser of a race': (end) => Promise.race([sleep(500).then(() => sleep(500).then(end)), fail()]),
+  'a chain of timers': (end) =>
+    limited(
+      sleep(500).then(() => sleep(500).then(end)),
+      20,
+    ),
   'an unawaited promise': (end) => (void sleep(500).then(end), fail()),
   'a callback': (end) => (setTimeout(() => setImmediate(end), 500), fail()),
-  fetch: (end) => Promise.race([fetch(urlOf(SLOW)).then(end), sleep(1_000).then(fail)]),
+  fetch: (end) => limited(fetch(urlOf(SLOW)).then(end), 1_000),
   'a fetch that has only just begun': (end) => (
     void fetch(urlOf(500)).then(end),
     Promise.reject(new Error())
   ),
-  'node:http': (end) => Promise.race([once(get(urlOf(SLOW)), 'response').then(end), sleep(1_000).then(fail)]),
+  'node:http': (end) => limited(once(get(urlOf(SLOW)), 'response').then(end), 1_000),
   'a file operation': (end) => {
     const pipe = join(folder, randomUUID());
     execFileSync('mkfifo', [pipe]);
     void query(1_000).then(() => writeFileSync(pipe, ''));
-    return Promise.race([readFile(pipe).then(end), fail()]);
+    return limited(readFile(pipe).then(end), 20);
   },
 };
 

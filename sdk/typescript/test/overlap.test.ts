@@ -1,13 +1,12 @@
 // Nothing in a run starts while its earlier work is running. Work that does not end costs the worker its process.
 import assert from 'node:assert/strict';
-import { spawn, type ChildProcess } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, describe, test, type TestContext } from 'node:test';
 import { Client, durable, task, type SubmitOptions } from 'dtask';
 import { startScheduler } from 'dtask/testing';
-import { temporary, until } from './kit.js';
+import { supervised, temporary, until } from './kit.js';
 import type { Plan } from './overlap-worker.js';
 
 const WAIT = { timeout: '80s' } as const;
@@ -24,19 +23,8 @@ after(async () => {
   rmSync(folder, { recursive: true });
 });
 
-/** Starts a worker with a queue of its own, and starts it again whenever it exits. */
 function supervise(t: TestContext, { lease = '90s', command = [process.execPath, PROGRAM] } = {}) {
-  const queue = randomUUID();
-  const settings = { DTASK_SERVER: scheduler.servers.join(), DTASK_QUEUE: queue, DTASK_NAME: queue };
-  const env = { ...process.env, ...settings, DTASK_LEASE: lease };
-  const exits: (number | string | null)[] = [];
-  const start = (): ChildProcess =>
-    spawn(command[0]!, command.slice(1), { env, stdio: 'ignore' }).on('exit', (code, signal) => {
-      exits.push(code ?? signal);
-      child = start();
-    });
-  let child = start();
-  t.after(() => child.removeAllListeners('exit').kill('SIGKILL'));
+  const { queue, exits } = supervised(t, scheduler.servers, command, lease);
 
   async function submit(type: string, duration: number, options: SubmitOptions & { isDurable?: true } = {}) {
     const { isDurable, ...others } = options;

@@ -3,7 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { isDeepStrictEqual } from 'node:util';
 import { DTaskError, Fail } from '../errors.js';
 import type { HookPayload } from '../outcome.js';
-import { sleep } from '../timers.js';
+import { race, sleep } from '../timers.js';
 import type { Draft, Method } from '../wire/message.js';
 import type { Execution, Task, TaskSpec } from '../wire/schema.js';
 import { Job, type Runner } from './runner.js';
@@ -161,7 +161,7 @@ export class MemoryCluster {
     // A task of a batch may wait for a later one. A step is run only by its workflow.
     if (this.jobs.has(job.spec.id)) await this.#run(job);
     const done = new AbortController();
-    await Promise.race([job.finished, sleep(timeout, undefined, done).catch(() => {})]);
+    await race([job.finished, sleep(timeout, undefined, done).catch(() => {})]);
     done.abort();
     return {
       done: job.isFinished,

@@ -9,6 +9,7 @@ import { formatWithOptions, inspect, stripVTControlCharacters, type InspectOptio
 import type { Worker as Thread } from 'node:worker_threads';
 import { tryTo } from '../try-to.js';
 import type { Attempt } from './attempt.js';
+import { factsOf, type Branches } from './branches.js';
 import { MARKER, nextThreadMarker, type Children } from './children.js';
 import type { Rivals } from './durable/rivals.js';
 import { answered, type Leftovers, type Resource } from './leftovers.js';
@@ -35,6 +36,9 @@ export interface Owner {
   readonly attempt: Attempt;
   readonly children: Children;
   readonly leftovers: Leftovers;
+  readonly branches: Branches;
+  /** Whether the caller is a plain handler or the body of a step. */
+  readonly isInWork: boolean;
   /** Present once a durable function has started. */
   readonly rivals: Rivals | undefined;
   /** The number of tasks whose end the attempt is waiting for. */
@@ -127,7 +131,9 @@ export async function waitingForTask<Result>(wait: Promise<Result>): Promise<Res
  * @example browser ??= shared(() => launchBrowser());
  */
 export function shared<Result>(work: () => Result): Result {
-  return owners.getStore() ? owners.run(undefined, work) : work();
+  const result = owners.getStore() ? owners.run(undefined, work) : work();
+  if (result instanceof Promise) factsOf(result).isShared = true;
+  return result;
 }
 
 /** Ends the process, even if the caller runs as code of an attempt. */
@@ -243,11 +249,20 @@ function hookLeftovers(): (() => void)[] {
         throw error;
       });
     };
-  const race = (original: Method): Method =>
-    function (values: Iterable<unknown>) {
-      const result = original.call(this, values) as Promise<unknown>;
-      return containing()?.rivals?.addRace(result) ?? result;
-    };
+  const race =
+    (method: 'race' | 'any') =>
+    (original: Method): Method =>
+      function (values: Iterable<unknown>) {
+        const owner = containing();
+        if (this !== Promise || !owner?.isInWork) {
+          const result = original.call(this, values) as Promise<unknown>;
+          return owner?.rivals?.addRace(result) ?? result;
+        }
+        const branches: Promise<unknown>[] = [];
+        const result = original.call(this, recording(values, branches));
+        if (branches.length > 1) owner.branches.addRace(method, values, branches);
+        return result;
+      };
   return [
     () => hook.disable(),
     listen('http.client.request.start', sent),
@@ -255,8 +270,8 @@ function hookLeftovers(): (() => void)[] {
     listen('undici:request:headers', ended),
     listen('undici:request:error', ended),
     wrap(Promise, 'all', all),
-    wrap(Promise, 'race', race),
-    wrap(Promise, 'any', race),
+    wrap(Promise, 'race', race('race')),
+    wrap(Promise, 'any', race('any')),
   ];
 }
 

@@ -1,13 +1,14 @@
-// The work that an attempt's code has started and that may outlast it, such as the loser of a `Promise.race`.
+// The timers, file operations and HTTP requests that an attempt's code has started and that may outlast it.
 //
-// The other branches of a rejected `Promise.all` are known to be the attempt's work. A timer or a request may
-// instead belong to a library that the attempt was the first to use, so it is awaited only for a limited time.
+// They reveal work that no promise combinator has seen, such as an unawaited promise. They may instead belong to a
+// library that the attempt was the first to use, so they are awaited only for a limited time.
 import { now } from './clock.js';
 
 /** The fields that show the state of a `Timeout`, an `Immediate`, and a request of `node:http` or `fetch`. */
 export interface Resource {
   hasRef?(): boolean;
   _destroyed?: boolean;
+  _onTimeout?: ((...values: unknown[]) => void) | null;
   _repeat?: number | null;
   _idleTimeout?: number;
   destroyed?: boolean;
@@ -19,14 +20,21 @@ interface Started {
   /** Weak, because a timer's callback would keep a handler reachable that can no longer resume. */
   resource: WeakRef<Resource>;
   dueAt: number;
+  isWatched: boolean;
 }
+
+const RESOLVED = Promise.resolve();
+const { nextTick } = process;
 
 /** The requests of `fetch` that have got a response or an error. */
 export const answered = new WeakSet<Resource>();
 
 export class Leftovers {
-  /** For each rejected `Promise.all`, a promise that settles once all its branches have. */
-  readonly branches = new Set<WeakRef<Promise<unknown>>>();
+  /**
+   * Set while the promise callbacks run that a watched timer has caused. It is `directly` for the callbacks of the
+   * promises that the timer itself has settled.
+   */
+  firing: 'directly' | 'indirectly' | undefined;
   #started: Started[] = [];
   #pruneAt = 0;
 
@@ -36,14 +44,40 @@ export class Leftovers {
       kind,
       resource: new WeakRef(resource),
       dueAt: now() + (resource._idleTimeout ?? 0),
+      isWatched: false,
     });
   }
 
-  addBranches(branches: Promise<unknown>[]): void {
-    const settled = Promise.allSettled(branches);
-    const weak = new WeakRef(settled);
-    this.branches.add(weak);
-    void settled.then(() => this.branches.delete(weak));
+  /** Makes the timers that have been started so far set `firing`. */
+  watchTimers(): void {
+    for (let at = this.#started.length - 1; this.#started[at]?.isWatched === false; at--) {
+      this.#started[at]!.isWatched = true;
+      const timer = this.#started[at]!.resource.deref();
+      if (timer?._onTimeout && !timer._repeat) timer._onTimeout = this.#watched(timer._onTimeout);
+    }
+  }
+
+  #watched(callback: (...values: unknown[]) => void): typeof callback {
+    const fired = () => {
+      this.firing = 'directly';
+      void RESOLVED.then(() => {
+        this.firing = 'indirectly';
+        // Node runs this once no promise callback is left.
+        nextTick(() => (this.firing = undefined));
+      });
+    };
+    return function (this: unknown, ...values) {
+      callback.apply(this, values);
+      fired();
+    };
+  }
+
+  /** Whether a timer with a delay of at least `delay` milliseconds is pending. */
+  hasTimerOf(delay: number): boolean {
+    return this.#started.some(({ resource }) => {
+      const it = resource.deref();
+      return it && !it._destroyed && !it._repeat && (it._idleTimeout ?? -1) >= delay;
+    });
   }
 
   /** Whether an HTTP request waits for its response. */

@@ -5,6 +5,7 @@
 import type { RetryRules } from '../task.js';
 import { nextTurn, setImmediate, setTimeout } from '../timers.js';
 import type { Attempt } from './attempt.js';
+import { Branches } from './branches.js';
 import { shared, type Capture, type Owner } from './capture.js';
 import { Children } from './children.js';
 import { now } from './clock.js';
@@ -29,6 +30,7 @@ export class Scope implements Owner {
   awaitedTasks = 0;
   rivals: Rivals | undefined;
   #leftovers: Leftovers | undefined;
+  #branches: Branches | undefined;
   #children: Children | undefined;
   /** The unsettled promises of `hold`. The references are weak, so that one that can never settle is found. */
   #held: Set<WeakRef<Promise<unknown>>> | undefined;
@@ -57,6 +59,17 @@ export class Scope implements Owner {
 
   get leftovers(): Leftovers {
     return (this.#leftovers ??= new Leftovers());
+  }
+
+  get branches(): Branches {
+    return (this.#branches ??= new Branches(
+      this.leftovers,
+      () => this.#isStoppingWork || this.attempt.isAborted,
+    ));
+  }
+
+  get isInWork(): boolean {
+    return !this.attempt.assignment.journal || Boolean(this.rivals?.isInBody);
   }
 
   get children(): Children {
@@ -91,13 +104,13 @@ export class Scope implements Owner {
 
   abandoned(branches: Promise<unknown>[]): void {
     // Outside its steps, a durable function has no effects, and its calls never settle after a halt.
-    if (!this.attempt.assignment.journal || this.#held?.size) this.leftovers.addBranches(branches);
+    if (!this.attempt.assignment.journal || this.#held?.size) this.branches.add(branches);
   }
 
   /** How long the work that is running now may take to end, in milliseconds. */
   get grace(): number {
-    const { branches, hasRequest } = this.leftovers;
-    return !this.isBusy && (branches.size > 0 || hasRequest) ? LEFTOVER_GRACE : STOP_GRACE;
+    const hasLeftovers = this.#branches?.isAnyPending || this.leftovers.hasRequest;
+    return !this.isBusy && hasLeftovers ? LEFTOVER_GRACE : STOP_GRACE;
   }
 
   #release(held: WeakRef<Promise<unknown>>): void {
@@ -122,8 +135,7 @@ export class Scope implements Owner {
     const start = now();
     const end = (grace: number) => Math.min(start + grace, deadline()) - KILL_GRACE;
     const isWaiting = () => {
-      for (const settled of leftovers.branches) this.#watch(this.#hold(settled));
-      leftovers.branches.clear();
+      for (const branch of this.#branches?.take() ?? []) this.#watch(this.#hold(branch));
       return (
         this.isBusy || leftovers.mayResumeBefore(end(leftovers.hasRequest ? LEFTOVER_GRACE : STOP_GRACE))
       );

@@ -19,7 +19,7 @@ export function fenceOf(lease: number): Fence {
 
 /** A handler that is asked to end has this long. */
 export const STOP_GRACE = 5_000;
-/** The same for a `Promise.all` branch or an HTTP request that outlasts a failed handler or step. */
+/** The same for a branch of a promise combinator, or an HTTP request, that outlasts a failed handler or step. */
 export const LEFTOVER_GRACE = 60_000;
 /** One that is to be killed at once: as long as its promise may need to settle. */
 export const KILL_GRACE = 500;

@@ -38,9 +38,14 @@ export class Rivals {
     if (executionAsyncId() === this.#caller) this.#latest?.push(new WeakRef(timer));
   }
 
+  /** Whether the caller is the body of a step, rather than the code that has just called that step. */
+  get isInBody(): boolean {
+    return !this.#isBesideCall && this.#isInStep();
+  }
+
   /** Takes the promise of a `Promise.race` or a `Promise.any`, and returns one that settles like it. */
   addRace(race: Promise<unknown>): Promise<unknown> {
-    if (!this.#isBesideCall && this.#isInStep()) return race;
+    if (this.isInBody) return race;
     this.#latest = undefined;
     this.#races++;
     return race.finally(() => this.#races--);
