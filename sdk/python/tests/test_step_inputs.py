@@ -9,11 +9,12 @@ Journals hold hashes of the arguments, so `check-values` also runs this on the o
 from __future__ import annotations
 
 import functools
+import json
 import os
 import random
 import time
 import uuid
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
@@ -543,6 +544,20 @@ def test_values_have_equal_fingerprints_only_if_they_are_the_same() -> None:
         assert fingerprint(value) == fingerprint(again), seed
         assert found.setdefault(fingerprint(value), description) == description, seed
     assert len(found) > 500
+
+
+@pytest.mark.parametrize("key", [1, -1, 0.5, float("inf"), float("-inf"), float("nan"), True, False, None])
+def test_key_differs_from_its_json_text(key: object) -> None:
+    (text,) = json.loads(json.dumps({key: 0}))
+    assert fingerprint([{key: 0}]) != fingerprint([{text: 0}])
+    assert fingerprint([{key: 0, "a": 0}]) != fingerprint([{text: 0, "a": 0}])
+
+
+def test_plain_rows_are_encoded_without_a_walk_in_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = [{"name": "é", "id": (1, 2.0, None), "tags": {}}]
+    walked = fingerprint(deque(rows), note=deque())
+    monkeypatch.delattr(StepInput, "_items")
+    assert fingerprint(rows, note=[]) == walked
 
 
 def test_fingerprints_never_change() -> None:

@@ -47,12 +47,12 @@ class Outside:
         if (place := self._places.get(id(value))) and _variables(place[0]).get(place[1]) is value:
             return place[2]
         level = [("", self._function), *(it for root in self._roots(value, caller) for it in list(root.items()))]
+        if is_quick:
+            level = [(path, it) for path, it in level if not (callable(it) or _is_leaf(it))]
         seen: dict[int, object] = {}
-        for depth in range(_DEPTH_MAX):
+        for _ in range(_DEPTH_MAX):
             holders, level = level, []
             for path, holder in holders:
-                if is_quick and (callable(holder) or _is_leaf(holder) or (depth and type(holder) is ModuleType)):
-                    continue
                 if id(holder) not in seen and len(seen) < _HOLDERS_MAX:
                     seen[id(holder)] = holder
                     for name, it in list(_variables(holder).items()):
@@ -61,7 +61,8 @@ class Outside:
                                 self._places.clear()
                             self._places[id(value)] = holder, name, f"{path}.{name}"
                             return f"{path}.{name}"
-                        if not (is_quick and callable(it)) and not _is_leaf(it):
+                        # This line runs for each variable of each module, in every step that is a record's method.
+                        if not ((callable(it) or type(it).__module__ == "builtins") if is_quick else _is_leaf(it)):
                             level.append((f"{path}.{name}", it))
         return None
 
@@ -79,7 +80,8 @@ class Outside:
 
 def _is_leaf(value: object) -> bool:
     if type(value) is ModuleType:
-        return str(vars(value).get("__name__")).partition(".")[0] in sys.stdlib_module_names
+        package = str(vars(value).get("__name__")).partition(".")[0]
+        return package == "dtask" or package in sys.stdlib_module_names
     return type(value).__module__ == "builtins" and type(value) not in (FunctionType, MethodType, type)
 
 

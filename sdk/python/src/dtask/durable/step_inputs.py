@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import marshal
+import re
 from collections import defaultdict, deque
 from collections.abc import Callable, KeysView, Mapping, Sequence, ValuesView
 from contextlib import suppress
@@ -44,6 +45,10 @@ _METHODS = (MethodType, BuiltinMethodType, MethodWrapperType)
 _FUNCTIONS = (FunctionType, MethodDescriptorType, partial, type, *_METHODS)
 # Pydantic keeps the rest of a model's data in these.
 _MODEL_DATA = ("__pydantic_extra__", "__pydantic_private__")
+# `_form` treats these specially, also if they are records.
+_SPECIAL = (*_SCALARS, *_SEQUENCES, *_FUNCTIONS, dict, set, frozenset, Call, Context, Child)
+# JSON turns other keys into strings. Sorting fails if a dict also has string keys, so its first key shows them.
+_CONVERTED_KEY = re.compile(r'\{"(?:[-0-9][-+.0-9e]*|-?Infinity|NaN|true|false|null)":')
 _text = json.JSONEncoder(sort_keys=True, check_circular=False, separators=(",", ":")).encode
 
 
@@ -73,8 +78,8 @@ class StepInput:
         try:
             _, self._arguments, self._named = self._opened(function, arguments, named)
             self._is_constant = not self._named and JSON_SCALARS.issuperset(map(type, self._arguments))
-            self._encoded = _text([self._arguments, {}]) if self._is_constant else self._encode()
-            self._copy = None if self._is_constant else self._marshalled()
+            self._copy: bytes | None = None
+            self._encoded = _text([self._arguments, {}]) if self._is_constant else self._encode_and_copy()
             self.fingerprint = of_body(_text(self._form(state)) + self._encoded if state else self._encoded)
         except Refused:
             raise
@@ -84,6 +89,18 @@ class StepInput:
                 f"has an input that cannot be compared ({problem}); pass the id instead of a row. For a client or a "
                 "wrapper, use it inside a module-level function, and pass that function"
             ) from None
+
+    def _encode_and_copy(self) -> str:
+        """Arguments that have only JSON's own types are their own form, so the encoders in C can do all the work."""
+        try:
+            # This comes first, because `marshal` can take exponential time for a value that contains itself.
+            direct = _text([self._arguments, self._named])
+        except Exception:
+            encoded, self._copy = self._encode(), self._marshalled()
+            return encoded
+        # Unlike JSON, `marshal` refuses subclasses, such as enums and named tuples.
+        self._copy = self._marshalled()
+        return self._encode() if self._copy is None or _CONVERTED_KEY.search(direct) else direct
 
     def _marshalled(self) -> bytes | None:
         """A copy of the arguments if they have only built-in types. It takes a tenth of the time of `_encode`."""
@@ -167,10 +184,13 @@ class StepInput:
 
     def _form(self, value: Any) -> Any:
         """The JSON form of a value, with tags on the types that JSON alone would not tell apart."""
-        if (kind := type(value)) in JSON_SCALARS:
+        kind: type = type(value)
+        if kind in JSON_SCALARS:
             return value
         if kind is list or kind is dict:
             return self._items(value)
+        if _is_plain_record(kind):
+            return self._data(value)
         if isinstance(value, Enum):
             return _tagged(kind.__name__, value.name or value.value)
         if isinstance(value, _TAGGED):
@@ -207,6 +227,10 @@ class StepInput:
         if kind.__module__ in ("ipaddress", "fractions"):
             # The fields of a Pydantic model can have these types.
             return _tagged(kind.__name__, str(value))
+        return self._data(value)
+
+    def _data(self, value: Any) -> Any:
+        kind: type = type(value)
         if id(value) not in self._paths:
             try:
                 if _is_record(kind):
@@ -229,11 +253,20 @@ def _is_record(kind: type) -> bool:
     return hasattr(kind, "__dataclass_fields__") or hasattr(kind, "model_fields")
 
 
+@lru_cache(1_024)
+def _is_plain_record(kind: type) -> bool:
+    return _is_record(kind) and not issubclass(kind, (*_SPECIAL, RunHandle))
+
+
 def _state(value: object) -> dict[str, Any]:
     """All the data of an object, also that which is private or which its declared fields leave out."""
     kind: type = type(value)
     slots, caches = _layout(kind)
-    found = {**getattr(value, "__dict__", {}), **{it: getattr(value, it) for it in slots if hasattr(value, it)}}
+    found: dict[str, Any] = getattr(value, "__dict__", {})
+    if slots:
+        found = {**found, **{it: getattr(value, it) for it in slots if hasattr(value, it)}}
+    elif not caches and "__" not in "".join(found):
+        return {**found}
     return {
         name: it
         for name, it in found.items()
