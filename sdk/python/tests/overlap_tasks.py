@@ -11,9 +11,12 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from multiprocessing import get_context
 from multiprocessing.pool import ThreadPool
 from pathlib import Path
+
+import anyio
 
 import dtask
 from dtask.worker import host, spawned
@@ -21,6 +24,7 @@ from dtask.worker.pool import pool
 
 app = dtask.App(os.environ.get("APP_NAME", ""))
 threads, processes = ThreadPoolExecutor(8), ProcessPoolExecutor(1, get_context("spawn"))
+thread_pool, busy_pool = ThreadPool(2), ThreadPool(1)
 spawned.STUCK_AFTER = float(os.environ.get("STUCK_AFTER", spawned.STUCK_AFTER))
 host.EXIT_DELAY = 0
 pool.IDLE_MAX = float(os.environ.get("IDLE_MAX", pool.IDLE_MAX))
@@ -157,13 +161,60 @@ def function_fails_beside_another_loop() -> None:
     asyncio.run_coroutine_threadsafe(write_async(name()), loop).result(seconds)
 
 
+def start_in_a_library(function: Callable[[], object], wait: float | None) -> threading.Thread:
+    thread = threading.Thread(target=function, daemon=True)
+    exec("thread.start(); wait and thread.join(wait)", {"__name__": "sched", "thread": thread, "wait": wait})
+    return thread
+
+
 @app.task
 def function_fails_beside_a_library_thread() -> None:
-    """The effect comes from a daemon thread of the standard library, and not from a subprocess."""
+    """The effect comes from a daemon thread of a library, and not from a subprocess."""
     file, is_first = name(), patience(name()) == 1
     note(file, "start")
     Path(f"{file}.tried").touch()
-    ThreadPool(1).apply_async(lambda: (time.sleep(2 if is_first else 3), note(file, "end"))).get(1 if is_first else 60)
+    start_in_a_library(lambda: (time.sleep(2 if is_first else 3), note(file, "end")), None)
+    time.sleep(1 if is_first else 4)
+    assert not is_first
+
+
+@app.task
+async def times_out_in_anyio() -> None:
+    await anyio.to_thread.run_sync(write, name(), SLOW + 2)
+
+
+@app.durable
+async def step_times_out_in_anyio(flow: dtask.Flow) -> None:
+    await flow.options(timeout="1s", retries=1, retry_delay=0).step("pay", times_out_in_anyio)
+
+
+@app.task
+def function_fails_beside_a_thread_pool() -> None:
+    seconds = patience(name())
+    thread_pool.apply_async(func=write, args=[name(), 3]).get(seconds)
+
+
+@app.task
+async def fails_beside_a_timeout_decorator() -> None:
+    """As in `func_timeout`, a library starts the thread and waits for it for a limited time."""
+    thread = await asyncio.to_thread(start_in_a_library, partial(write, name(), 3), patience(name()))
+    assert not thread.is_alive()
+
+
+@app.task
+async def leaves_callbacks(context: dtask.Context) -> None:
+    loop = asyncio.get_running_loop()
+    loop.call_later(1, note, name(), context.attempt)
+    loop.call_at(loop.time() + 1, note, name(), context.attempt)
+    assert context.attempt == 2
+
+
+@app.task
+def function_leaves_a_queued_call(context: dtask.Context) -> None:
+    with dtask.shared():
+        busy_pool.apply_async(time.sleep, [1])
+    busy_pool.map_async(partial(note, name()), [context.attempt] * 2)
+    assert context.attempt == 2
 
 
 @app.task
@@ -177,7 +228,7 @@ helpers: list[Callable[[], bool]] = []
 
 @app.task
 async def uses_helpers() -> list[bool]:
-    """Starts a thread and a task through an installed library, and one of each under `shared`."""
+    """Starts a thread, a task and a timer through an installed library, and one of each under `shared`."""
     if helpers:
         return [it() for it in helpers]
     sys.path.append("site")

@@ -38,6 +38,13 @@ RETRIED = [
     *[f"threads-{it}" for it in FUNCTIONS],
 ]
 PERMANENT = ["fails_permanently", "function_fails_permanently"]
+IN_LIBRARIES = [
+    "times_out_in_anyio",
+    "step_times_out_in_anyio",
+    "fails_beside_a_timeout_decorator",
+    "function_fails_beside_a_thread_pool",
+]
+NOT_STARTED = ["leaves_callbacks", "function_leaves_a_queued_call"]
 OTHERS = ["leaves_a_subprocess", "leaves_a_timer", "function_fails_beside_a_library_thread"]
 LIBRARY = """
 import asyncio, threading, time
@@ -45,7 +52,8 @@ import asyncio, threading, time
 def start():
     task = asyncio.create_task(asyncio.sleep(200))
     (thread := threading.Thread(target=time.sleep, args=[200], daemon=True)).start()
-    return lambda: not task.done(), thread.is_alive
+    asyncio.get_running_loop().call_later(0.1, (fired := threading.Event()).set)
+    return lambda: not task.done(), thread.is_alive, fired.is_set
 """
 
 
@@ -66,22 +74,24 @@ Cases = dict[str, tuple[Running, dtask.Submitted[Any]]]
 def cases(dtask_scheduler: Scheduler, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cases]:
     """All cases run together, because each one waits for seconds."""
     with ExitStack() as stack:
-        default, threads = (
+        # A retry that has to wait for a slot would hide an overlap.
+        default, threads, second = (
             stack.enter_context(start(dtask_scheduler, tmp_path_factory.mktemp("worker"), *COMMAND, *more))
-            for more in ([], ["--threads"])
+            for more in ([], ["--threads"], [])
         )
         found: Cases = {}
-        for case in [*RETRIED, *PERMANENT, *OTHERS]:
+        for case in [*RETRIED, *PERMANENT, *IN_LIBRARIES, *NOT_STARTED, *OTHERS]:
             worker = threads if case.startswith("threads-") else default
+            worker = second if case in IN_LIBRARIES + NOT_STARTED else worker
             timeout = "2s" if case.startswith("times_out") or case in PERMANENT else "1m"
             found[case] = worker, submit(worker, case.removeprefix("threads-"), timeout=timeout)
         yield found
-        for worker in (default, threads):
+        for worker in (default, threads, second):
             worker.process.terminate()
             assert worker.process.wait(30) == 0
 
 
-@pytest.mark.parametrize("case", RETRIED)
+@pytest.mark.parametrize("case", RETRIED + IN_LIBRARIES)
 def test_second_try_starts_after_the_first_has_ended(cases: Cases, case: str) -> None:
     worker, job = cases[case]
     job.result(60)
@@ -94,6 +104,14 @@ def test_permanent_failure_stays_so_although_its_work_outlasts_the_timeout(cases
     with pytest.raises(dtask.TaskFailed, match="declined"):
         job.result(60)
     assert trace(worker, job).count("start") == 1
+
+
+@pytest.mark.parametrize("case", NOT_STARTED)
+def test_function_that_an_attempt_has_left_starts_only_after_a_success(cases: Cases, case: str) -> None:
+    worker, job = cases[case]
+    job.result(60)
+    wait_until(lambda: trace(worker, job).count("2") == 2)
+    assert trace(worker, job) == ["2", "2"]
 
 
 def test_subprocess_of_a_failed_coroutine_is_killed(cases: Cases) -> None:
@@ -120,7 +138,7 @@ def test_failure_neither_stops_nor_waits_for_the_helpers_of_libraries_and_shared
     (worker.folder / "site/library.py").write_text(LIBRARY)
     with pytest.raises(dtask.TaskFailed, match="declined"):
         worker.submit("uses_helpers").result(25)
-    assert worker.submit("uses_helpers").result(30) == [True] * 4
+    wait_until(lambda: worker.submit("uses_helpers").result(30) == [True] * 6)
 
 
 def test_process_with_a_stuck_thread_is_replaced_after_at_most_once_tasks(

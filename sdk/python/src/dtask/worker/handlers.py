@@ -153,7 +153,7 @@ class Handlers:
             return
         if attempt.outcome is not None or attempt.returned_at >= attempt.timeout_at:
             attempt.spawned.ask(describe(attempt))
-        elif not _has_failed(attempt, ending) or not attempt.spawned.is_running:
+        elif not _has_failed(attempt, ending) or attempt.spawned.close():
             return self._report(attempt, ending)
         else:
             attempt.ending = ending

@@ -2,16 +2,19 @@
 
 That is each `subprocess.Popen`, which asyncio's subprocesses also use, each subprocess of uvloop, each
 `multiprocessing.Process`, each call in an executor of `concurrent.futures`, as by `asyncio.to_thread`, and each thread
-and asyncio task that the app's own code starts. These classes have no hooks, so `install` wraps their methods. The work
-belongs to the attempt that has started it, except under `shared`.
+and asyncio task that the app's own code starts. It is also each function that is handed to a `ThreadPool`, to AnyIO's
+threads or, by the app's own code, to a timer of an event loop. These classes have no hooks, so `install` wraps their
+methods. The work belongs to the attempt that has started it, except under `shared`.
 
 The threads and tasks of libraries and the members of process pools are never stopped, because they start on first use
-and then serve all attempts. The exception are the coroutines that a failed `asyncio.gather` leaves running.
+and then serve all attempts. They count as an attempt's work only if it has waited for their end: a thread that it has
+started and joined, as a timeout decorator does, and the coroutines that a failed `asyncio.gather` leaves running.
 """
 
 from __future__ import annotations
 
 import asyncio
+import importlib
 import inspect
 import logging
 import subprocess
@@ -23,6 +26,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from enum import IntEnum
 from functools import cache, partial, wraps
+from multiprocessing.pool import ThreadPool
 from multiprocessing.process import BaseProcess
 from types import MethodType
 from typing import Any
@@ -85,9 +89,10 @@ class Spawned:
     """The end of the grace period of the cleanup that follows the kill. A blocked thread may reach that much later."""
     _kill_at = NEVER
     """When `stop` kills the work. For a stopped attempt, the worker calls `kill` instead."""
+    _is_closed = False
 
     library_threads: WeakSet[threading.Thread] | None = None
-    """Only the process pool asks for these, because it can end them along with their library."""
+    """The threads that libraries have started. Only the process pool can end them, along with their library."""
 
     def __init__(self, attempt: Spawned | None = None) -> None:
         self.attempt = attempt
@@ -110,6 +115,39 @@ class Spawned:
         if self.attempt:
             self.attempt.add_call(future, call)
         future.add_done_callback(lambda it: self._calls.pop(it, None))
+
+    def bind(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Wraps a function that a queue will run later. It is tracked while it runs, and never starts after a stop."""
+        phase = self._phase
+
+        def run(*arguments: Any, **named: Any) -> Any:
+            call = _Call(self, partial(function, *arguments, **named))
+            (ended := Future[None]()).set_running_or_notify_cancel()
+            try:
+                # This comes before the check, so that either `close` sees the call or the call sees `close`.
+                self.add_call(ended, call)
+                if not self._refuses(phase):
+                    return call()
+            except Cancelled:
+                # It is not an Exception, so it would end the thread of a pool.
+                if not call.is_killed:
+                    raise
+            finally:
+                ended.set_result(None)
+            raise RuntimeError(f"cancelled {function!r}, which a failed attempt or step had left; {_ADVICE}")
+
+        return run
+
+    def _refuses(self, phase: Phase) -> bool:
+        is_due = self._is_closed or (self._phase is Phase.KILLED and phase <= self._expired)
+        return is_due or bool(self.attempt and self.attempt._refuses(phase))
+
+    def close(self) -> bool:
+        """Call this after a failure. Returns whether all work has ended, and if so, lets no queued function start."""
+        if self.is_running:
+            return False
+        self._is_closed = True
+        return not self.is_running
 
     @property
     def is_running(self) -> bool:
@@ -163,7 +201,7 @@ class Spawned:
             self.kill(0, lambda: None, is_urgent=False)
         self._cancel_queued()
         self._kill_processes()
-        return not self.is_running
+        return self.close()
 
     async def end_step(self, name: str) -> None:
         """Returns once the work of a step that has failed or timed out has ended."""
@@ -216,7 +254,7 @@ class _Call:
         self._owner, self._function, self._wake = owner, function, wake
         self._lock = threading.Lock()
         self.thread = 0
-        self._killed = False
+        self.is_killed = False
 
     def __call__(self) -> Any:
         token = current.set(self._owner)
@@ -227,7 +265,7 @@ class _Call:
             try:
                 with self._lock:
                     self.thread = 0
-                if self._killed:
+                if self.is_killed:
                     raise_in_thread(threading.get_ident(), None)
             finally:
                 self.thread = 0
@@ -236,10 +274,22 @@ class _Call:
     def kill(self) -> None:
         with self._lock:
             if self.thread:
-                self._killed = True
+                self.is_killed = True
                 raise_in_thread(self.thread, Cancelled)
         if self._wake:
             self._wake()
+
+
+class _ThreadEnd(Future[None]):
+    """A library's thread, which is waited for but not interrupted."""
+
+    def __init__(self, thread: threading.Thread) -> None:
+        super().__init__()
+        self._thread = thread
+        self.set_running_or_notify_cancel()
+
+    def done(self) -> bool:
+        return not self._thread.is_alive()
 
 
 def install(handlers: Iterable[Callable[..., Any]]) -> None:
@@ -252,6 +302,30 @@ def install(handlers: Iterable[Callable[..., Any]]) -> None:
         _track_tasks(uvloop.Loop)
         _track_loop_method(uvloop.Loop, "subprocess_exec")
         _track_loop_method(uvloop.Loop, "subprocess_shell")
+        # uvloop's `call_at` calls `call_later`. In asyncio, it is the other way round.
+        _track_handover(uvloop.Loop, "call_later", 2, is_timer=True)
+    if "anyio" in sys.modules:
+        # A program may have imported `run_sync` by name, so the function that it calls is wrapped.
+        with suppress(ImportError, AttributeError):
+            backend = importlib.import_module("anyio._backends._asyncio").AsyncIOBackend
+            _track_handover(backend, "run_sync_in_worker_thread", 0)
+
+
+@cache
+def _track_handover(owner: type, name: str, place: int, is_timer: bool = False) -> None:
+    """The method queues a function, which is its argument at `place` or its keyword argument `func`."""
+    hand_over = getattr(owner, name)
+
+    @wraps(hand_over)
+    def tracked(*arguments: Any, **named: Any) -> Any:
+        if (spawned := current.get()) and (not is_timer or own_code.sets_timer(sys._getframe(1))):
+            if len(arguments) > place:
+                arguments = (*arguments[:place], spawned.bind(arguments[place]), *arguments[place + 1 :])
+            elif "func" in named:
+                named["func"] = spawned.bind(named["func"])
+        return hand_over(*arguments, **named)
+
+    setattr(owner, name, tracked)
 
 
 @cache
@@ -294,6 +368,9 @@ def _track_standard_library() -> None:
     _track_gather(vars(asyncio.tasks)["_GatheringFuture"])
     _track_tasks(asyncio.BaseEventLoop)
     _track_threads(threading.Thread)
+    _track_handover(asyncio.BaseEventLoop, "call_at", 2, is_timer=True)
+    for name in ("apply_async", "map", "map_async", "starmap", "starmap_async", "imap", "imap_unordered"):
+        _track_handover(ThreadPool, name, 1)
 
 
 @cache
@@ -313,15 +390,16 @@ def _track_tasks(loop_class: Any) -> None:
 
 
 def _track_threads(thread_class: Any) -> None:
-    start = thread_class.start
+    start, join = thread_class.start, thread_class.join
 
     @wraps(start)
     def tracked(thread: Any) -> None:
         if (spawned := current.get()) is None or thread.ident:
             return start(thread)  # type: ignore[no-any-return]
         if not own_code.is_own(package := own_code.package_of(sys._getframe(1))):
-            if spawned.library_threads is not None and package not in _PASSIVE_PACKAGES:
-                spawned.library_threads.add(thread)
+            if package not in _PASSIVE_PACKAGES:
+                # Unlike an assignment, this is safe if two threads of the attempt get here at once.
+                vars(spawned).setdefault("library_threads", WeakSet()).add(thread)
             return start(thread)  # type: ignore[no-any-return]
         call = _Call(spawned, thread.run, thread.cancel if isinstance(thread, threading.Timer) else None)
         (ended := Future[None]()).set_running_or_notify_cancel()
@@ -339,7 +417,17 @@ def _track_threads(thread_class: Any) -> None:
         start(thread)
         spawned.add_call(ended, call)
 
-    thread_class.start = tracked
+    @wraps(join)
+    def tracked_join(thread: Any, timeout: float | None = None) -> None:
+        if not ((spawned := current.get()) and (threads := spawned.library_threads) and thread in threads):
+            return join(thread, timeout)  # type: ignore[no-any-return]
+        threads.discard(thread)
+        spawned.add_call(ended := _ThreadEnd(thread), None)
+        join(thread, timeout)
+        if ended.done():
+            ended.set_result(None)
+
+    thread_class.start, thread_class.join = tracked, tracked_join
 
 
 def _track_gather(future_class: Any) -> None:

@@ -17,7 +17,6 @@ import traceback
 from collections.abc import Mapping
 from types import FrameType
 from typing import Any
-from weakref import WeakSet
 
 from dtask import waits
 from dtask.context import Context, current
@@ -114,7 +113,6 @@ class Child:
         context: Context = _ChildContext.of(assignment, started_us, lambda text: self._streams.write_log(context, text))
         assert isinstance(context, _ChildContext)
         context.child, self._work = self, spawned.Spawned()
-        self._work.library_threads = WeakSet()
         self._context = context
         if self._cancelled:
             context.cancel()
@@ -147,7 +145,7 @@ class Child:
 
     def _has_work(self) -> bool:
         """Whether anything that the last handler has started is still running, other than shared work."""
-        if self._work.is_running or any(it.is_alive() for it in self._work.library_threads or ()):
+        if not self._work.close() or any(it.is_alive() for it in self._work.library_threads or ()):
             return True
         helpers = self._helpers | spawned.SHARED.pids()
         return _has_spawned() and watchdog.has_subprocesses(os.getpid(), watchdog.with_descendants(helpers))
