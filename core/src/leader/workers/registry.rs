@@ -56,17 +56,16 @@ impl InstanceRegistry {
         now: Instant,
         sessions: &Sessions,
     ) -> bool {
+        let here = |instance: &InstanceId| sessions.id_of(*instance).is_some();
         self.woke_at.is_none_or(|at| at + RECONNECT_WINDOW <= now)
-            || self.are_all_connected(sessions) && sessions.iter().all(|(_, it)| it.active)
+            || self.idle.keys().all(here) && sessions.iter().all(|(_, it)| it.active)
     }
 
     /// Whether a worker that the previous leader admitted may be about to reconnect.
     pub(super) fn awaits_former_workers(&self, now: Instant, sessions: &Sessions) -> bool {
-        self.woke_at.is_none_or(|at| now < at + PRECEDENCE && !self.are_all_connected(sessions))
-    }
-
-    fn are_all_connected(&self, sessions: &Sessions) -> bool {
-        self.idle.keys().all(|instance| sessions.id_of(*instance).is_some())
+        let Some(woke_at) = self.woke_at else { return true };
+        let mut former = self.idle.iter().filter(|(_, since)| **since == woke_at);
+        now < woke_at + PRECEDENCE && former.any(|(it, _)| sessions.id_of(*it).is_none())
     }
 
     /// Retires idle instances early because the registry is full. Otherwise the instances of a
