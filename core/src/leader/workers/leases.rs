@@ -143,20 +143,20 @@ impl Leases {
         }
     }
 
-    /// Allows one more renewal of a draining worker's stopped attempts, if it still runs another.
+    /// Allows one more renewal of the stopped attempts that a draining worker holds, if it runs another.
     /// A worker whose handler ignores a stop must end its process before that lease expires, and
     /// would otherwise cut off the at-most-once attempts beside it. Upholds S137.
-    pub fn spare_stopped(&mut self, now: Instant, instance: InstanceId) {
+    pub fn spare_stopped(&mut self, now: Instant, instance: InstanceId, held: &[Token]) {
         let is_live = |it: &Lease| it.stop_by.is_none() && !it.closing && !it.is_over(now);
         if !self.held_by(instance).any(|(_, lease)| is_live(lease)) {
             return;
         }
-        for (_, token) in self.by_instance.range((instance, Token(0))..=(instance, Token(u64::MAX)))
-        {
-            if let Some(Lease { stop_by: Some(by), is_terminated: false, .. }) =
-                self.open.get_mut(token)
+        for token in held {
+            if let Some(lease) = self.open.get_mut(token)
+                && lease.instance == instance
+                && !lease.is_terminated
             {
-                *by = (*by).max(now + Duration::from_micros(1));
+                lease.stop_by = lease.stop_by.map(|by| by.max(now + Duration::from_micros(1)));
             }
         }
     }
@@ -377,6 +377,21 @@ mod tests {
         leases.stop(at(1), Token(1), StopReason::Cancelled);
         assert!(leases.extend(at(10), Token(1), WORKER));
         assert!(!leases.extend(at(16), Token(1), WORKER));
+    }
+
+    #[test]
+    fn only_a_held_attempt_that_is_not_terminated_is_spared() {
+        let mut leases = one_lease();
+        for (token, why) in
+            [(2, StopReason::TimedOut), (3, StopReason::TimedOut), (4, StopReason::Terminated)]
+        {
+            leases.start(at(10), Token(token), TARGET, HOLDER, HOUR);
+            leases.stop(at(1), Token(token), why);
+        }
+        assert!(leases.extend(at(10), Token(1), WORKER));
+        leases.spare_stopped(at(20), WORKER, &[Token(2), Token(4)]);
+        let renewed = [2, 3, 4].map(|token| leases.extend(at(20), Token(token), WORKER));
+        assert_eq!(renewed, [true, false, false]);
     }
 
     #[test]

@@ -328,7 +328,7 @@ impl Workers {
         }
         let session = self.sessions.id_of(instance).and_then(|id| self.sessions.session(id));
         if session.is_some_and(|it| it.hello.draining) && !Bug::StuckAttemptEndsNeighbor.is_on() {
-            self.leases.spare_stopped(now, instance);
+            self.leases.spare_stopped(now, instance, tokens);
         }
         let leases = &mut self.leases;
         tokens.iter().copied().filter(|token| leases.extend(now, *token, instance)).collect()

@@ -179,7 +179,11 @@ class Host:
         stuck = [
             it
             for it in running
-            if it.spawned and (since >= it.spawned.stuck_at or (it.forgotten and renewed >= it.lease_from))
+            if it.spawned
+            and (
+                since >= it.spawned.stuck_at
+                or (it.forgotten and it.kills > 1 and not it.is_urgent and renewed >= it.lease_from)
+            )
         ]
         if stuck and not self._has_stuck_work:
             log.error(
