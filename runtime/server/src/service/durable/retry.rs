@@ -85,7 +85,7 @@ impl Api {
         {
             let detail = format!("run {run} has succeeded, so its retry would only replay results");
             return Err(needs_choice(detail));
-        } else if !effects.is_empty() && is_compensated {
+        } else if !effects.is_empty() && is_compensated && keeps_keys {
             return Err(may_not_be_undone(&effects.join("; "), &work));
         } else if !effects.is_empty() {
             return Err(may_repeat(&effects));
