@@ -202,17 +202,15 @@ async def fails_beside_a_timeout_decorator() -> None:
 
 
 @app.task
-async def leaves_callbacks(context: dtask.Context) -> None:
-    loop = asyncio.get_running_loop()
-    loop.call_later(1, note, name(), context.attempt)
-    loop.call_at(loop.time() + 1, note, name(), context.attempt)
-    assert context.attempt == 2
+async def cleans_up_in_a_thread_pool() -> None:
+    thread_pool.apply_async(note, [name(), "cleanup"])
+    raise dtask.Fail("declined")
 
 
 @app.task
 def function_leaves_a_queued_call(context: dtask.Context) -> None:
     with dtask.shared():
-        busy_pool.apply_async(time.sleep, [1])
+        busy_pool.apply_async(time.sleep, [8 if context.attempt == 1 else 0])
     busy_pool.map_async(partial(note, name()), [context.attempt] * 2)
     assert context.attempt == 2
 
@@ -228,7 +226,7 @@ helpers: list[Callable[[], bool]] = []
 
 @app.task
 async def uses_helpers() -> list[bool]:
-    """Starts a thread, a task and a timer through an installed library, and one of each under `shared`."""
+    """Starts a thread and a task through an installed library, and one of each under `shared`."""
     if helpers:
         return [it() for it in helpers]
     sys.path.append("site")

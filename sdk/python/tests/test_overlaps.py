@@ -44,16 +44,20 @@ IN_LIBRARIES = [
     "fails_beside_a_timeout_decorator",
     "function_fails_beside_a_thread_pool",
 ]
-NOT_STARTED = ["leaves_callbacks", "function_leaves_a_queued_call"]
-OTHERS = ["leaves_a_subprocess", "leaves_a_timer", "function_fails_beside_a_library_thread"]
+NOT_STARTED = ["function_leaves_a_queued_call"]
+OTHERS = ["cleans_up_in_a_thread_pool", "leaves_a_subprocess", "leaves_a_timer", "function_fails_beside_a_library_thread"]
 LIBRARY = """
-import asyncio, threading, time
+import anyio, asyncio, threading, time
+
+async def poll():
+    while True:
+        await anyio.to_thread.run_sync(time.sleep, 0.01)
+        await asyncio.sleep(0.1)
 
 def start():
-    task = asyncio.create_task(asyncio.sleep(200))
+    task = asyncio.create_task(poll())
     (thread := threading.Thread(target=time.sleep, args=[200], daemon=True)).start()
-    asyncio.get_running_loop().call_later(0.1, (fired := threading.Event()).set)
-    return lambda: not task.done(), thread.is_alive, fired.is_set
+    return lambda: not task.done(), thread.is_alive
 """
 
 
@@ -114,6 +118,12 @@ def test_function_that_an_attempt_has_left_starts_only_after_a_success(cases: Ca
     assert trace(worker, job) == ["2", "2"]
 
 
+def test_cleanup_that_a_failed_attempt_has_queued_still_runs(cases: Cases) -> None:
+    worker, job = cases["cleans_up_in_a_thread_pool"]
+    worker.client.wait(job.id, 60)
+    assert trace(worker, job) == ["cleanup"]
+
+
 def test_subprocess_of_a_failed_coroutine_is_killed(cases: Cases) -> None:
     worker, job = cases["leaves_a_subprocess"]
     worker.client.wait(job.id, 60)
@@ -138,7 +148,8 @@ def test_failure_neither_stops_nor_waits_for_the_helpers_of_libraries_and_shared
     (worker.folder / "site/library.py").write_text(LIBRARY)
     with pytest.raises(dtask.TaskFailed, match="declined"):
         worker.submit("uses_helpers").result(25)
-    wait_until(lambda: worker.submit("uses_helpers").result(30) == [True] * 6)
+    time.sleep(0.5)
+    assert worker.submit("uses_helpers").result(30) == [True] * 4
 
 
 def test_process_with_a_stuck_thread_is_replaced_after_at_most_once_tasks(

@@ -9,8 +9,6 @@ from types import FrameType
 
 # These start a thread or a task for their caller.
 _STARTERS = ("threading", "asyncio.tasks", "asyncio.taskgroups")
-# These set a timer for their caller.
-_TIMER_SETTERS = ("asyncio.base_events", "dtask.durable.timers")
 
 task_packages: set[str] = set()
 """The top-level packages that define tasks. They are the app's own, also if they are installed."""
@@ -21,13 +19,6 @@ def package_of(frame: FrameType | None) -> str:
     while frame and frame.f_globals.get("__name__") in _STARTERS:
         frame = frame.f_back
     return str(frame.f_globals.get("__name__")).partition(".")[0] if frame else "asyncio"
-
-
-def sets_timer(frame: FrameType) -> bool:
-    """Whether the timer that this frame sets is the app's own. That of `asyncio.sleep` is not."""
-    while (module := frame.f_globals.get("__name__")) in _TIMER_SETTERS and frame.f_back:
-        frame = frame.f_back
-    return module != "asyncio.tasks" and is_own(str(module).partition(".")[0])
 
 
 def is_own(package: str) -> bool:

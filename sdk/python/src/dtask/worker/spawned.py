@@ -2,9 +2,9 @@
 
 That is each `subprocess.Popen`, which asyncio's subprocesses also use, each subprocess of uvloop, each
 `multiprocessing.Process`, each call in an executor of `concurrent.futures`, as by `asyncio.to_thread`, and each thread
-and asyncio task that the app's own code starts. It is also each function that is handed to a `ThreadPool`, to AnyIO's
-threads or, by the app's own code, to a timer of an event loop. These classes have no hooks, so `install` wraps their
-methods. The work belongs to the attempt that has started it, except under `shared`.
+and asyncio task that the app's own code starts. It is also each function that is handed to a `ThreadPool` or to AnyIO's
+threads. These classes have no hooks, so `install` wraps their methods. The work belongs to the attempt that has started
+it, except under `shared`.
 
 The threads and tasks of libraries and the members of process pools are never stopped, because they start on first use
 and then serve all attempts. They count as an attempt's work only if it has waited for their end: a thread that it has
@@ -118,7 +118,12 @@ class Spawned:
 
     def bind(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Wraps a function that a queue will run later. It is tracked while it runs, and never starts after a stop."""
+        # A library's task keeps the context of the attempt that has started it, also after that has failed.
+        if self._is_closed or (self.attempt and self.attempt._is_closed):
+            return function
         phase = self._phase
+        # Like a queued executor call, it gets the grace period, because it may be cleanup.
+        self.add_call(queued := Future[None](), None)
 
         def run(*arguments: Any, **named: Any) -> Any:
             call = _Call(self, partial(function, *arguments, **named))
@@ -126,6 +131,7 @@ class Spawned:
             try:
                 # This comes before the check, so that either `close` sees the call or the call sees `close`.
                 self.add_call(ended, call)
+                queued.cancel()
                 if not self._refuses(phase):
                     return call()
             except Cancelled:
@@ -289,7 +295,8 @@ class _ThreadEnd(Future[None]):
         self.set_running_or_notify_cancel()
 
     def done(self) -> bool:
-        return not self._thread.is_alive()
+        # Before Python 3.13, `is_alive` is false once a `join` has been interrupted.
+        return self._thread not in threading.enumerate()
 
 
 def install(handlers: Iterable[Callable[..., Any]]) -> None:
@@ -302,8 +309,6 @@ def install(handlers: Iterable[Callable[..., Any]]) -> None:
         _track_tasks(uvloop.Loop)
         _track_loop_method(uvloop.Loop, "subprocess_exec")
         _track_loop_method(uvloop.Loop, "subprocess_shell")
-        # uvloop's `call_at` calls `call_later`. In asyncio, it is the other way round.
-        _track_handover(uvloop.Loop, "call_later", 2, is_timer=True)
     if "anyio" in sys.modules:
         # A program may have imported `run_sync` by name, so the function that it calls is wrapped.
         with suppress(ImportError, AttributeError):
@@ -312,13 +317,13 @@ def install(handlers: Iterable[Callable[..., Any]]) -> None:
 
 
 @cache
-def _track_handover(owner: type, name: str, place: int, is_timer: bool = False) -> None:
+def _track_handover(owner: type, name: str, place: int) -> None:
     """The method queues a function, which is its argument at `place` or its keyword argument `func`."""
     hand_over = getattr(owner, name)
 
     @wraps(hand_over)
     def tracked(*arguments: Any, **named: Any) -> Any:
-        if (spawned := current.get()) and (not is_timer or own_code.sets_timer(sys._getframe(1))):
+        if spawned := current.get():
             if len(arguments) > place:
                 arguments = (*arguments[:place], spawned.bind(arguments[place]), *arguments[place + 1 :])
             elif "func" in named:
@@ -368,7 +373,6 @@ def _track_standard_library() -> None:
     _track_gather(vars(asyncio.tasks)["_GatheringFuture"])
     _track_tasks(asyncio.BaseEventLoop)
     _track_threads(threading.Thread)
-    _track_handover(asyncio.BaseEventLoop, "call_at", 2, is_timer=True)
     for name in ("apply_async", "map", "map_async", "starmap", "starmap_async", "imap", "imap_unordered"):
         _track_handover(ThreadPool, name, 1)
 
