@@ -40,7 +40,7 @@ pub enum UrlSource {
     Secret(String),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SecretHeader {
     pub name: HeaderName,
     /// Text that precedes the secret's value, such as `Bearer `. Can be empty.
@@ -50,7 +50,7 @@ pub struct SecretHeader {
 }
 
 /// A request, ready to be sent once its secrets are resolved.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct HttpPayload {
     /// The first address. Redirects can lead to others.
     pub target: UrlSource,

@@ -1,14 +1,14 @@
 //! Deserializes JSON, and rewrites serde's errors so that they name the field and a remedy.
 
 use dtask_core::spec::typos::edit_distance;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
 use tonic::Code;
 
 use crate::api::{ApiError, Reason};
 
 /// Deserializes a JSON body. An error has the position of malformed JSON, the path of an invalid
 /// value, or the closest match for an unknown key.
-pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+pub fn read<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, ApiError> {
     let mut from = serde_json::Deserializer::from_slice(body);
     let value = serde_path_to_error::deserialize(&mut from).map_err(|error| {
         let path = error.path().to_string();

@@ -63,43 +63,48 @@ impl HttpSettings {
         Ok(Self { tls: tls_connector_trusting(authorities)?, ..self })
     }
 
-    /// Makes a request, and returns how the attempt ends, or `None` if a durable task repeats the
-    /// request. Returns promptly when `stop` is cancelled.
-    async fn request(
+    /// Runs an attempt, which for a durable task makes one request after another. Returns promptly
+    /// when `stop` is cancelled.
+    async fn run(
         &self,
         assignment: &Assignment,
-        flow: Option<&mut HttpFlow>,
+        mut flow: Option<HttpFlow>,
         secrets: &Secrets,
         log: &AttemptLog,
         stop: &CancellationToken,
-    ) -> Option<HandlerExit> {
+    ) -> HandlerExit {
         let payload = match parse(&assignment.payload) {
             Ok(payload) => payload,
             Err(wrong) => {
                 let error =
                     format!("invalid payload for an http task: {wrong}; expected {EXAMPLE}");
-                return Some(HandlerExit::failure(error, false));
+                return HandlerExit::failure(error, false);
             }
         };
-        let (mut call, mask) = match resolve::secrets(payload, secrets) {
+        let (first, mask) = match resolve::secrets(payload, secrets) {
             Ok(resolved) => resolved,
-            Err(unavailable) => return Some(unavailable.into()),
+            Err(unavailable) => return unavailable.into(),
         };
-        if let Some(flow) = &flow {
-            if let Err(wrong) = flow.wrap(assignment, &mut call.payload) {
-                let error = format!("invalid payload for a durable http task: {wrong}");
-                return Some(HandlerExit::failure(error, false));
+        let ending = loop {
+            let mut call = first.clone();
+            if let Some(flow) = &flow {
+                if let Err(wrong) = flow.wrap(assignment, &mut call.payload) {
+                    let error = format!("invalid payload for a durable http task: {wrong}");
+                    return HandlerExit::failure(error, false);
+                }
+            } else if call.payload.upstreams {
+                call.payload.body = with_upstreams(&call.payload.body, &assignment.upstreams);
             }
-        } else if call.payload.upstreams {
-            call.payload.body = with_upstreams(&call.payload.body, &assignment.upstreams);
-        }
-        let ending = self.exchange(assignment, call, flow, &mask, log, stop).await;
-        let ending = ending.map(|it| HandlerExit { error: mask.text(&it.error).into(), ..it });
+            let sent = self.exchange(assignment, call, flow.as_mut(), &mask, log, stop);
+            if let Some(ending) = sent.await {
+                break ending;
+            }
+        };
         log.write(mask.note()).await;
-        ending
+        HandlerExit { error: mask.text(&ending.error).into(), ..ending }
     }
 
-    /// Sends the request, and follows redirects.
+    /// Sends the request, and follows redirects. Returns `None` if a durable task repeats it.
     async fn exchange(
         &self,
         assignment: &Assignment,

@@ -7,6 +7,7 @@ use url::{Position, Url};
 use crate::builtin::secrets::{SecretMask, SecretUnavailable, Secrets};
 
 /// A request with all of its headers, and its URL.
+#[derive(Clone)]
 pub(super) struct ResolvedRequest {
     pub(super) payload: HttpPayload,
     pub(super) url: Url,

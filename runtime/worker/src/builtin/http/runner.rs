@@ -35,18 +35,12 @@ impl Runner for HttpRunner {
             let (sender, written) = mpsc::unbounded_channel();
             (HttpFlow::new(journal, assignment.accepts_held_entries, written), sender)
         });
-        let (mut flow, written) = durable.unzip();
+        let (flow, written) = durable.unzip();
         let control = HttpControl { stop: Some(stop.clone().drop_guard()), written };
         tokio::spawn(async move {
             events.started().await;
             let (requests, secrets) = &*shared;
-            let ending = loop {
-                let sent =
-                    requests.request(&assignment, flow.as_mut(), secrets, events.log(), &stop);
-                if let Some(ending) = sent.await {
-                    break ending;
-                }
-            };
+            let ending = requests.run(&assignment, flow, secrets, events.log(), &stop).await;
             events.ended(ending).await;
         });
         RunnerStart::Running(Box::new(control))

@@ -9,7 +9,6 @@ use dtask_core::spec::text::parse_duration_ms;
 use dtask_core::worker::durable::{Call, ChildCall, StepRetries};
 use prost::Message as _;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::builtin::durable::children::without_secrets;
@@ -48,7 +47,7 @@ struct Value(#[serde(with = "dtask_proto::json::value")] Bytes);
 
 /// The fields of a response or a call that have not been read yet.
 struct Fields<'a> {
-    unread: BTreeMap<String, Box<RawValue>>,
+    unread: BTreeMap<String, &'a RawValue>,
     mask: &'a SecretMask,
 }
 
@@ -67,7 +66,7 @@ pub(super) fn parse(body: &[u8], mask: &SecretMask) -> Result<Response, String> 
     Ok(response)
 }
 
-impl Fields<'_> {
+impl<'a> Fields<'a> {
     fn read_into(mut self, response: &mut Response) -> Result<(), String> {
         let (mask, mut names) = (self.mask, BTreeSet::new());
         for (index, unread) in self.required::<Vec<_>>("calls")?.into_iter().enumerate() {
@@ -108,7 +107,7 @@ impl Fields<'_> {
             names.extend([entry.into(), outcome.into()]);
         }
         let (listed_name, mut step_end, mut retries) = (name.clone(), None, None);
-        let input = self.unread.get("input").cloned();
+        let input = self.unread.get("input").map(|it| (*it).to_owned());
         let any_input = matches!(kind, "step" | "call" | "start" | "undo" | "first")
             && self.optional::<bool>("any_input")?.unwrap_or(false);
         let compared = |task: ChildCall| ChildCall {
@@ -172,12 +171,12 @@ impl Fields<'_> {
     }
 
     /// A null field is absent.
-    fn optional<T: DeserializeOwned>(&mut self, field: &str) -> Result<Option<T>, String> {
+    fn optional<T: Deserialize<'a>>(&mut self, field: &str) -> Result<Option<T>, String> {
         let Some(text) = self.unread.remove(field) else { return Ok(None) };
         json::read(text.get().as_bytes()).map_err(|error| invalid(field, &error))
     }
 
-    fn required<T: DeserializeOwned>(&mut self, field: &str) -> Result<T, String> {
+    fn required<T: Deserialize<'a>>(&mut self, field: &str) -> Result<T, String> {
         self.optional(field)?.ok_or_else(|| format!(".{field}: is required"))
     }
 
