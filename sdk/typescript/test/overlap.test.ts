@@ -151,11 +151,21 @@ describe('earlier work', { concurrency: true }, () => {
 
   test("an at-most-once task finishes even if that takes longer than the stuck attempt's lease", async (t) => {
     const worker = supervise(t, { lease: '15s' });
-    const charge = await worker.submit('once', 42_000);
+    const charge = await worker.submit('deaf', 42_000, { delivery: 'at_most_once' });
     await until(charge.events);
     const stuck = await worker.submit('deaf', ENDLESS, { timeout: '1s', retries: 1 });
     assert.deepEqual([await charge.result(), stuck.events()], ['done', 'start']);
     assert.deepEqual([await stuck.result(), worker.exits], ['done', [70]]);
+  });
+
+  test("another worker's at-most-once task cannot keep the process beyond that lease, and runs once", async (t) => {
+    const worker = supervise(t, { lease: '15s' });
+    const charge = await worker.submit('once', ENDLESS, { retries: 3 });
+    await until(charge.events);
+    const stuck = await worker.submit('deaf', ENDLESS, { timeout: '1s', retries: 1 });
+    assert.deepEqual([await stuck.result(), worker.exits], ['done', [70]]);
+    await assert.rejects(charge.result(), /outcome_unknown/);
+    assert.equal(charge.events(), 'start');
   });
 
   test('the crash of a worker that a script has started is reported long before its lease expires', async (t) => {
