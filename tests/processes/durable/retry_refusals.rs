@@ -93,6 +93,7 @@ fn work_that_no_compensation_covers_is_repeated_only_on_request() -> Result<()> 
         ("empty", format!("{undo}; {empty}; step mail; {end}"), &[done]),
         ("both", format!("{undo}; step reserve; step mail; {ship}"), &[done, doubt]),
         ("early", format!("step a; step b; {undo}; step c; step c; {ship}"), &[all, doubt]),
+        ("after", format!("step ship; {undo}; {ship}"), &["`ship#2` has no recorded outcome"]),
         ("child", format!("{undo}; step reserve; {child}"), &["so repeat `pay`"]),
         ("covered", format!("{undo}; {child}"), &[]),
         ("undone", format!("{undo}; step reserve; dtask flow undo back -- true; {ship}"), &[]),

@@ -102,8 +102,9 @@ pub(crate) async fn note_reused(client: &Client, task: &v1::Task) {
     }
     if let Some(v1::JournalChange { name, .. }) = failure {
         out::note(&format!(
-            "that includes the failure of `{name}`, because a later call was recorded; --from \
-             runs it again, but reuses the calls before it even if a later call has undone them"
+            "that includes the failure of `{name}`, because a later call was recorded; to start \
+             over, undo the effects that remain and retry with --all-steps; --from reuses the earlier \
+             calls, even if a later one has undone them"
         ));
     }
 }

@@ -34,6 +34,12 @@ impl JournalCopy {
         names.filter_map(|it| it.split(['/', '#']).next()).filter(|it| seen.insert(*it)).collect()
     }
 
+    /// The full name of the step that has started, but has no entry.
+    pub fn unrecorded_step(&self) -> Option<&str> {
+        let (_, step) = self.open_step()?;
+        (!self.entries.contains_key(&step.name)).then_some(&step.name)
+    }
+
     /// One call of each kind. With `is_covered`, the compensation of an ancestor covers the run, so
     /// its work counts as undone, unless its own compensation has failed or was released.
     pub fn repeated_work(&self, is_covered: bool) -> Vec<RepeatedWork> {

@@ -76,7 +76,7 @@ impl Api {
             key_run: (keeps_keys && !may_have_changed).then_some(run),
             payload: (asked == Repeat::Failed && !has_own_payload).then_some(&task.payload),
         };
-        let work = listed(&copy.work());
+        let work = describe_work(&copy);
         let journal =
             copy.finish(target).map_err(|error| refusal(&error, run, repeat, &effects, &work))?;
         if view.status == TaskStatus::Succeeded
@@ -192,22 +192,25 @@ fn refusal(
 /// The refusal of a plain retry after a compensation. Only the user knows what that has undone, so
 /// this names all the run's `work`, and advises the one way out that is right whatever remains.
 fn may_not_be_undone(causes: &str, work: &str) -> ApiError {
-    let detail = match work {
-        "" => causes.into(),
-        _ => format!("a retry would repeat {work}: {causes}"),
-    };
-    let hint = "check each call in `dtask task steps`, and undo every effect that remains, also of a \
-                call that failed; then pass `--all-steps` (or `all_steps`). `--from` can skip an \
-                effect that was undone";
-    ApiError::invalid("all_steps", detail, hint)
+    let hint = "check these calls and those in `dtask task steps`, and undo every effect that remains, \
+                also of a call that failed; then pass `--all-steps` (or `all_steps`). `--from` can \
+                skip an effect that was undone";
+    ApiError::invalid("all_steps", format!("{work}{causes}"), hint)
 }
 
-fn listed(calls: &[&str]) -> String {
+/// The start of a refusal. The step that no list of the journal shows comes first, because the rest
+/// can be cut off.
+fn describe_work(run: &JournalCopy) -> String {
     const NAMED_MAX: usize = 12;
+    let doubt = run.unrecorded_step().map_or_else(String::new, |step| {
+        format!("`{step}` has no recorded outcome, and may have had its effect; ")
+    });
+    let calls = run.work();
     let named = Vec::from_iter(calls.iter().take(NAMED_MAX).map(|it| format!("`{it}`"))).join(", ");
     match calls.len().saturating_sub(NAMED_MAX) {
-        0 => named,
-        more => format!("{named} and {more} more"),
+        _ if calls.is_empty() => doubt,
+        0 => format!("{doubt}a retry would repeat {named}: "),
+        more => format!("{doubt}a retry would repeat {named} and {more} more: "),
     }
 }
 
