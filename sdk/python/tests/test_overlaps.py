@@ -45,7 +45,12 @@ IN_LIBRARIES = [
     "function_fails_beside_a_thread_pool",
 ]
 NOT_STARTED = ["function_leaves_a_queued_call"]
-OTHERS = ["cleans_up_in_a_thread_pool", "leaves_a_subprocess", "leaves_a_timer", "function_fails_beside_a_library_thread"]
+OTHERS = [
+    "cleans_up_in_a_thread_pool",
+    "leaves_a_subprocess",
+    "leaves_a_timer",
+    "function_fails_beside_a_library_thread",
+]
 LIBRARY = """
 import anyio, asyncio, threading, time
 
