@@ -14,7 +14,7 @@ use crate::check::{Verdict, hold};
 impl World {
     /// Checks a turn whose entries the committed log has already followed.
     pub(super) fn check_leader(&mut self, who: usize, effects: &[Effect]) -> Verdict {
-        let is_degraded = self.degradation.is_some_and(|it| it.flipped.is_some());
+        let is_degraded = self.may_seem_diverged();
         let host = &mut self.nodes[who];
         let Some(driver) = &mut host.driver else { return Ok(()) };
         let turn = Turn {

@@ -45,6 +45,8 @@ pub struct Degradation {
     pub last_corrupted: u64,
     /// One bit for each node whose state has matched the log's again since that entry.
     pub repaired_nodes: u32,
+    /// When the affected nodes last all matched the log again.
+    pub repaired_at: Option<u64>,
     /// The node that reported its own divergence, and when.
     pub reported: Option<(usize, u64)>,
     /// How many requests the node has been sent.
@@ -85,6 +87,7 @@ impl World {
             flipped: None,
             last_corrupted: 0,
             repaired_nodes: 0,
+            repaired_at: None,
             reported: None,
             asked: 0,
             restored: false,

@@ -16,6 +16,8 @@ use crate::check::{Verdict, Violation, hold};
 const LEADERLESS_MICROS: u64 = 4_000_000;
 /// How long a split is observed after all nodes must know of it.
 const SPLIT_MICROS: u64 = 8_000_000;
+/// The time for a forced checkpoint, and for the voters to exchange it.
+const REPAIR_SEEN_MICROS: u64 = 2_000_000;
 /// The interval of the checks whether a split can start.
 const RETRY_MICROS: u64 = 1_000_000;
 /// The payload in which a degraded node flips a bit.
@@ -84,8 +86,17 @@ impl World {
         odd.repaired_nodes |= 1 << who;
         let struck = odd.injected.map(|(node, _)| node).into_iter().chain(odd.second_node);
         if struck.map(|node| 1 << node).all(|bit: u32| odd.repaired_nodes & bit != 0) {
-            (odd.flipped, odd.opened) = (None, None);
+            (odd.flipped, odd.opened, odd.repaired_at) = (None, None, Some(self.at));
         }
+    }
+
+    /// Whether the leader may believe that no majority agrees. It learns of a repair only from the
+    /// next checkpoints that it receives (P5.3).
+    pub(super) fn may_seem_diverged(&self) -> bool {
+        self.degradation.is_some_and(|odd| {
+            let is_recent = odd.repaired_at.is_some_and(|at| self.at < at + REPAIR_SEEN_MICROS);
+            odd.flipped.is_some() || odd.kind == DegradationKind::Split && is_recent
+        })
     }
 
     /// Whether the node's state may differ from the log's.
