@@ -389,6 +389,16 @@ fn apply_validates_files_before_any_request() {
 }
 
 #[test]
+fn dev_refuses_a_default_port_that_is_in_use() {
+    // If this fails, another process has the port.
+    let _taken = std::net::TcpListener::bind("127.0.0.1:7100");
+    let output = run(&["dev", "--http", "127.0.0.1:0", "--clock", "2030-01-01T00:00:00Z"]);
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(4), "{printed}");
+    assert!(printed.contains("7100: the port is in use") && printed.contains("--server"));
+}
+
+#[test]
 fn import_converts_files_of_other_schedulers() {
     let folder = temp_dir();
     let crontab = "30 2 * * * /opt/backup\n@reboot /opt/warm-up\n";

@@ -161,7 +161,7 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
             let (servers, config) = to.servers()?;
             args.run(&servers, config, to.options.access.clone())
         }
-        Command::Dev(args) => args.run(matches.subcommand_matches("dev")),
+        Command::Dev(args) => args.run(),
         Command::Config(ConfigCommand::Print) => {
             let settings = config::settings(&command, &file, &matches);
             out.show(&settings, |settings| config_table(settings))

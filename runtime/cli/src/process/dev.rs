@@ -2,11 +2,10 @@
 
 use std::path::PathBuf;
 
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args};
+use clap::Args;
 use dtask_client::api::when;
 use dtask_server::dev;
-use dtask_server::dev::{DevAddress, DevConfig};
+use dtask_server::dev::DevConfig;
 use dtask_server::serve::config::KEEP_LOG_BYTES_DEFAULT;
 
 use super::log;
@@ -44,8 +43,7 @@ pub(crate) struct DevArgs {
     /// Disk space for each node's old Raft log files, which `dtask replay` reads. 0 keeps none
     #[arg(long, value_name = "BYTES", default_value_t = KEEP_LOG_BYTES_DEFAULT)]
     keep_log: u64,
-    /// HTTP and web UI address of the first node. If the default port is in use, the next free one
-    /// is chosen
+    /// HTTP and web UI address of the first node
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -57,7 +55,7 @@ pub(crate) struct DevArgs {
     /// a node otherwise accepts only localhost, IP addresses and its advertised names
     #[arg(long, value_name = "HOST", value_delimiter = ',', help_heading = "Network")]
     http_name: Vec<String>,
-    /// gRPC address of the first node. If the default port is in use, the next free one is chosen
+    /// gRPC address of the first node
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -89,25 +87,19 @@ pub(crate) struct DevArgs {
 }
 
 impl DevArgs {
-    /// Runs the cluster until a signal stops it. `matches` tells default addresses, which may move
-    /// to a free port, from explicit ones.
-    pub(crate) fn run(self, matches: Option<&ArgMatches>) -> Result<(), Failure> {
+    /// Runs the cluster until a signal stops it.
+    pub(crate) fn run(self) -> Result<(), Failure> {
         check_listen("--grpc", &self.grpc, self.insecure)?;
         check_listen("--http", &self.http, self.insecure)?;
         log::start_at(&self.log, LogFormat::Text)?;
-        let address = |id, address: String| DevAddress {
-            address,
-            movable: matches.and_then(|matches| matches.value_source(id))
-                == Some(ValueSource::DefaultValue),
-        };
         let clock = self.clock.map(|text| when::parse_query_time("--clock", &text, when::now()));
         let config = DevConfig {
             nodes: self.nodes,
             workers: self.workers,
             dir: self.dir,
             keep_log_bytes: self.keep_log,
-            grpc: address("grpc", self.grpc),
-            http: address("http", self.http),
+            grpc: self.grpc,
+            http: self.http,
             http_names: self.http_name,
             fresh: self.fresh,
             clock: clock.transpose()?,

@@ -38,9 +38,9 @@ pub struct DevConfig {
     /// The size limit of each node's kept log, in bytes.
     pub keep_log_bytes: u64,
     /// The gRPC address of the first node.
-    pub grpc: DevAddress,
+    pub grpc: String,
     /// The HTTP address of the first node.
-    pub http: DevAddress,
+    pub http: String,
     /// Additional allowed HTTP host names.
     pub http_names: Vec<String>,
     /// Deletes the data of an earlier `dtask dev` first.
@@ -58,13 +58,6 @@ pub struct DevConfig {
     /// The binary to run as the workers' watchdog, usually this one. Without it, commands are
     /// stopped only if this process shuts down cleanly.
     pub watchdog: Option<PathBuf>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DevAddress {
-    pub address: String,
-    /// The address is a default, so the next free port may be used instead.
-    pub movable: bool,
 }
 
 /// Attempts that each worker runs at once.
@@ -282,18 +275,6 @@ fn addresses(config: &DevConfig, nodes: &[RunningNode]) -> String {
     ));
     for node in nodes {
         lines.push(format!("  node {}  HTTP http://{}  gRPC {}", node.id, node.http, node.grpc));
-    }
-    for (word, requested, got) in [
-        ("HTTP", &config.http, nodes.first().map(|node| node.http)),
-        ("gRPC", &config.grpc, nodes.first().map(|node| node.grpc)),
-    ] {
-        let Some(got) = got.map(|address| address.to_string()) else { continue };
-        if requested.movable && requested.address != got {
-            lines.push(format!(
-                "  {} is in use, so {word} is listening on {got}",
-                requested.address
-            ));
-        }
     }
     lines.push(format!("  history  {}", config.dir.join("history.db").display()));
     lines.join("\n")

@@ -19,6 +19,11 @@ pub enum ServeError {
     #[error("{option} {address}: {source}{}", remedy(.source))]
     Port { option: &'static str, address: String, source: std::io::Error },
     #[error(
+        "{option} {address}: the port is in use, perhaps by another `dtask dev`; stop that process, \
+         or choose other ports with --grpc and --http and give clients the new --server"
+    )]
+    DevPortInUse { option: &'static str, address: std::net::SocketAddr },
+    #[error(
         "{option}: cannot resolve {address}: {source}; check the name, or start the node again \
          when name resolution works"
     )]
@@ -62,7 +67,11 @@ impl ServeError {
             Self::Option { .. } | Self::History(_) => 2,
             // At boot, the network may come up later.
             Self::Port { source, .. } if source.kind() == ErrorKind::AddrNotAvailable => 1,
-            Self::Data(_) | Self::Port { .. } | Self::Halted(_) | Self::Files { .. } => 4,
+            Self::Data(_)
+            | Self::Port { .. }
+            | Self::DevPortInUse { .. }
+            | Self::Halted(_)
+            | Self::Files { .. } => 4,
             Self::LeftOut
             | Self::Unresolved { .. }
             | Self::Disk { .. }

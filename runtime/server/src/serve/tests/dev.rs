@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::path::Path;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use dtask_client::ClientConfig;
@@ -10,13 +11,17 @@ use dtask_proto::v1::task_service_client::TaskServiceClient;
 use tokio::sync::oneshot;
 
 use crate::dev;
-use crate::dev::{DevAddress, DevConfig};
+use crate::dev::DevConfig;
 use crate::serve::ServeError;
 
-fn address() -> DevAddress {
-    let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = socket.local_addr().expect("it is bound").to_string();
-    DevAddress { address, movable: true }
+/// The first of 3 free ports. They lie below those that the system gives to outgoing connections.
+fn address() -> String {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let start = 10_000 + (std::process::id() % 90) as u16 * 100;
+    let mut blocks = std::iter::repeat_with(|| start + NEXT.fetch_add(3, Ordering::Relaxed));
+    let first = blocks.find(|first| (*first..first + 3).all(is_free)).expect("it is endless");
+    format!("127.0.0.1:{first}")
 }
 
 fn config(dir: &Path, nodes: u32) -> DevConfig {
@@ -25,7 +30,6 @@ fn config(dir: &Path, nodes: u32) -> DevConfig {
         workers: 1,
         dir: dir.to_owned(),
         keep_log_bytes: 0,
-        // Further nodes use the following ports, which may be taken, so they must be movable.
         grpc: address(),
         http: address(),
         http_names: Vec::new(),
@@ -43,7 +47,7 @@ fn config(dir: &Path, nodes: u32) -> DevConfig {
 
 /// Runs `dtask dev` until the welcome task has succeeded.
 async fn once(config: DevConfig) -> Result<v1::TaskStatus, ServeError> {
-    let server = config.grpc.address.clone();
+    let server = config.grpc.clone();
     let (stop, stopping) = oneshot::channel::<()>();
     let life = dev::run(config, async {
         let _or_dropped = stopping.await;
