@@ -286,9 +286,10 @@ fn cli_logs_in_through_the_browser(fixture: &Fixture) -> Result<()> {
     site.cluster.until("the entry in the audit log", PATIENCE, |_| {
         Ok(site.admin("audit mail")?.contains(ALICE).then_some(()))
     })?;
-    // The invalid label stops the worker after its checks.
+    // The invalid label would stop a worker that has passed its checks.
     let worker = site.user("work --allow-exec --label invalid").output()?;
-    ensure!(String::from_utf8_lossy(&worker.stderr).contains("can use your login"), "{worker:?}");
+    let refusal = String::from_utf8_lossy(&worker.stderr);
+    ensure!(refusal.starts_with("error: any task's command could use your login"), "{refusal}");
 
     let copy_session = || -> Result<Client> {
         let saved = std::fs::read_to_string(&file)?;

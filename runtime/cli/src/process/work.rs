@@ -202,20 +202,17 @@ impl WorkArgs {
         .map_err(startup_failure)?
     }
 
-    /// Refuses to run commands if this user can open a cluster key or an admin socket. Otherwise
-    /// anyone who can submit a command would be an administrator (P11.7). A saved login only
-    /// gets a warning, because developers run workers as themselves.
+    /// Refuses to run commands if this user can open a cluster key, an admin socket or a saved
+    /// login. Otherwise anyone who can submit a command would have its permissions (P11.7).
     pub(crate) fn check_user(&self, admin_path: Option<PathBuf>) -> Result<(), Failure> {
-        if let Some(login) =
-            saved_access(ServerOption::default()).filter(|_| self.starts_commands())
-        {
-            out::note(&format!(
-                "warning: any task's command can use your login in {}; run the worker as a \
-                 separate user, or run `dtask login --logout`",
-                login.display()
-            ));
+        if !self.starts_commands() {
+            return Ok(());
+        } else if let Some(login) = saved_access(ServerOption::default()) {
+            let why = format!("any task's command could use your login in {}", login.display());
+            return Err(Failure::usage(why)
+                .hint("run the worker as a separate user, or run `dtask login --logout` first"));
         }
-        let Some(path) = admin_path.filter(|_| self.starts_commands()) else { return Ok(()) };
+        let Some(path) = admin_path else { return Ok(()) };
         let why = "this worker's user can open this key or admin socket, so any task's command \
                    could gain administrator access";
         Err(Failure::usage(format!("{}: {why}", path.display())).hint(
