@@ -241,8 +241,15 @@ fn new_and_changed_schedules_are_described_on_stderr() -> Result<()> {
     run(&cluster, "apply -f task.yaml", 0)?;
     let (_, error) = run(&cluster, "submit --unique u --key k --overlap buffer-latest x", 2)?;
     ensure!(error.contains("keeps the first payload"), "{error}");
-    ensure!(stderr("submit --timezone Europe/Paris x")?.contains("has no effect"));
     ensure!(stderr("submit --at 2020-01-05T09:00:00Z x")?.contains("is in the past"));
-    ensure!(stderr("submit --cron @daily --timezone= x")?.contains("--timezone is empty"));
+    run(&cluster, "task update daily --queue=", 2)?;
+    run(&cluster, "task update daily --key=", 0)?;
+    write("id: a\ntype: exec\npayload: {argv: [env], env: {TOKEN: 'secret:token'}}\n")?;
+    for line in [["apply", "-f"], ["submit", "-f"]] {
+        let file = cluster.folder().join("task.yaml").display().to_string();
+        let (code, text) =
+            dtask_tests::process::run_cli(&cluster.servers(), &[line[0], line[1], &file])?;
+        ensure!(code != 0 && text.contains("env.TOKEN of task a"), "{line:?}: {text}");
+    }
     Ok(())
 }

@@ -68,7 +68,7 @@ fn values_reach_handlers_but_not_the_log_history_or_backup() -> Result<()> {
     let (status, said) = run("submit --wait --max-retries 0 --secret-env A=nope -- true", &[])?;
     ensure!(status == 1 && said.contains("SECRET_NOT_ALLOWED: secret \"nope\""), "{said}");
     let (status, said) = run("submit --wait --env A=secret:db -- true", &[])?;
-    ensure!(status == 0 && said.contains("env.A of task"), "no warning: {said}");
+    ensure!(status == 2 && said.contains("env.A of task"), "not refused: {said}");
 
     let backup = cluster.folder().join("backup").display().to_string();
     let (status, said) = run("cluster backup", &[&backup])?;

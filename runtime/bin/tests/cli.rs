@@ -389,6 +389,19 @@ fn apply_validates_files_before_any_request() {
 }
 
 #[test]
+fn option_that_would_be_ignored_is_refused() {
+    for option in ["--timezone", "--queue", "--key", "--owner"] {
+        let empty = format!("{option} is empty");
+        assert_fails(&["submit", "--cron", "@daily", option, "", "x"], 2, &[&empty]);
+        assert_fails(&["submit", option, "", "--", "true"], 2, &[&empty]);
+    }
+    assert_fails(&["submit", "--timezone", "Europe/Paris", "x"], 2, &["has no effect", "--cron"]);
+    assert_fails(&["submit", "--payload", "@/dev/null", "x"], 2, &["is empty", "pass ''"]);
+    assert_fails(&["task", "send", "a", "go", "-"], 2, &["is empty", "pass ''"]);
+    assert_fails(&["submit", "--env", "A=secret:a", "--", "env"], 2, &["--secret-env"]);
+}
+
+#[test]
 fn dev_refuses_a_default_port_that_is_in_use() {
     // If this fails, another process has the port.
     let _taken = std::net::TcpListener::bind("127.0.0.1:7100");

@@ -103,7 +103,6 @@ impl ApplyArgs {
         }
         let wanted = &files.tasks;
         let named: BTreeSet<String> = wanted.iter().map(|task| task.spec.id.clone()).collect();
-        wanted.iter().for_each(|task| crate::show::pitfalls::warn_of_literal_secrets(&task.spec));
         let delivery = Delivery::of_tasks(wanted.iter().map(|task| &task.spec));
         let all = wanted.len() + files.calendars.len();
         let mut tasks: Vec<ApplyRow> = Vec::new();
@@ -181,6 +180,12 @@ impl ApplyArgs {
         let mut row = plan(current, &wanted, paused, known)?;
         if matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
             calendars::require(&wanted, known)?;
+        }
+        // A stored task stays editable.
+        let is_payload = |field: &str| field.starts_with("payload") || field.starts_with("steps");
+        if row.result == ApplyResult::Created || row.changes.iter().any(|it| is_payload(&it.field))
+        {
+            pitfalls::refuse_literal_secrets(&wanted)?;
         }
         let planned = match checked.filter(|_| row.result == ApplyResult::Updated) {
             Some(it) => crate::calendars::predict_edit(client, &it, &wanted, known).await?,

@@ -1,11 +1,14 @@
 //! Notes on tasks that are valid but may not mean what their author intends: cron expressions from
-//! other dialects, time zones that are ignored or fixed, and secrets that are not resolved.
+//! other dialects, and time zones that are ignored or fixed. A secret that would not be resolved
+//! is refused.
 
 use dtask_client::api::exec::EXEC;
 use dtask_client::api::http::HTTP;
 use dtask_core::spec::{secret, zone};
 use dtask_proto::v1;
 use serde_json::Value;
+
+use crate::failure::Failure;
 
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
@@ -31,8 +34,8 @@ pub(crate) fn of_cron(expr: &str, timezone: &str) -> Vec<String> {
     notes
 }
 
-/// Warns about `secret:NAME` in plain variables and headers, where it is sent as it is.
-pub(crate) fn warn_of_literal_secrets(task: &v1::TaskSpec) {
+/// Refuses `secret:NAME` in plain variables and headers, where it would be sent as it is.
+pub(crate) fn refuse_literal_secrets(task: &v1::TaskSpec) -> Result<(), Failure> {
     let steps = task.steps.iter().map(|step| (&step.r#type, &step.payload));
     for (kind, payload) in steps.chain([(&task.r#type, &task.payload)]) {
         let (field, instead) = match kind.as_str() {
@@ -44,14 +47,16 @@ pub(crate) fn warn_of_literal_secrets(task: &v1::TaskSpec) {
         for (name, value) in payload[field].as_object().into_iter().flatten() {
             let last_word = value.as_str().and_then(|text| text.rsplit(' ').next());
             if last_word.is_some_and(|word| word.starts_with(secret::URL_PREFIX)) {
-                super::out::note(&format!(
-                    "warning: {field}.{name} of task {} is sent as plain text and is not resolved \
-                     as a secret\nhint: use {instead}",
+                let why = format!(
+                    "{field}.{name} of task {} would be sent as plain text, and not resolved as a \
+                     secret",
                     task.id
-                ));
+                );
+                return Err(Failure::usage(why).hint(format!("use {instead}")));
             }
         }
     }
+    Ok(())
 }
 
 /// Quartz and Amazon EventBridge require `?` in one day field and count weekdays from 1 for Sunday.

@@ -18,7 +18,7 @@ use crate::cron;
 use crate::failure::Failure;
 use crate::files::input;
 use crate::help::SCHEDULE;
-use crate::show::{out, pitfalls};
+use crate::show::pitfalls;
 
 /// The options that define a task, of `submit` and `run`.
 #[derive(Args, Clone, Debug)]
@@ -239,8 +239,8 @@ impl TaskOptions {
         let spec = v1::TaskSpec { id, r#type: kind.to_owned(), payload, ..self.what.spec(now)? };
         // The node validates again. Checking here reports mistakes without a cluster.
         convert::spec::new_task(spec.clone(), String::new)?;
-        pitfalls::warn_of_literal_secrets(&spec);
-        self.what.warn_of_empty_values(false);
+        pitfalls::refuse_literal_secrets(&spec)?;
+        self.what.refuse_ignored(&spec, false)?;
         Ok(spec)
     }
 }
@@ -324,15 +324,25 @@ impl SpecOptions {
         given.into_iter().filter(|(_, text)| text.as_deref() == Some("")).map(|(name, _)| name)
     }
 
-    /// Warns about options whose value is empty, as an unset shell variable leaves it. With
-    /// `is_update`, an empty `--key` or `--owner` is deliberate: it clears the field.
-    pub(super) fn warn_of_empty_values(&self, is_update: bool) {
+    /// Refuses an option that `spec` would ignore: one whose value is empty, as an unset shell
+    /// variable leaves it, or a time zone without a schedule. With `is_update`, an empty `--key` or
+    /// `--owner` is deliberate: it clears the field.
+    pub(super) fn refuse_ignored(
+        &self,
+        spec: &v1::TaskSpec,
+        is_update: bool,
+    ) -> Result<(), Failure> {
         let mut given = vec![("--timezone", &self.schedule.timezone), ("--queue", &self.queue)];
         if !is_update {
             given.extend([("--key", &self.key), ("--owner", &self.owner)]);
         }
-        for (option, _) in given.iter().filter(|(_, value)| value.as_deref() == Some("")) {
-            out::note(&format!("note: {option} is empty and is ignored"));
+        if let Some((option, _)) = given.iter().find(|(_, value)| value.as_deref() == Some("")) {
+            return Err(Failure::usage(format!("{option} is empty"))
+                .hint("pass a value, or omit the option"));
+        }
+        match pitfalls::ignored_zone(spec).filter(|_| self.schedule.timezone.is_some()) {
+            Some(why) => Err(Failure::usage(why).hint("add --cron or --at, or omit --timezone")),
+            None => Ok(()),
         }
     }
 
@@ -397,7 +407,8 @@ pub(crate) fn value(option: &str, noun: &str, text: &str) -> Result<Bytes, Failu
     let bytes = read(option, path)?;
     if bytes.is_empty() {
         let name = input::name_of(Path::new(path));
-        out::note(&format!("note: {option}: {name} is empty, so the {noun} is empty"));
+        return Err(Failure::usage(format!("{option}: {name} is empty"))
+            .hint(format!("for an empty {noun}, pass '' instead")));
     }
     Ok(bytes.into())
 }

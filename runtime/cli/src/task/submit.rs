@@ -22,7 +22,7 @@ use crate::files;
 use crate::files::declared::Declared;
 use crate::show::out::{self, Printer};
 use crate::show::schedule::{self, Timing};
-use crate::show::tables;
+use crate::show::{pitfalls, tables};
 
 /// The time limit for a request that only serves a note.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -187,7 +187,8 @@ impl SubmitArgs {
         }
         dtask_client::api::combinations::check(&spec, "")?;
         convert::spec::new_task(spec.clone(), String::new)?;
-        self.options.what.warn_of_empty_values(false);
+        pitfalls::refuse_literal_secrets(&spec)?;
+        self.options.what.refuse_ignored(&spec, false)?;
         notes.iter().for_each(|note| out::note(&schedule::note(&spec.id, note)));
         Ok(spec)
     }

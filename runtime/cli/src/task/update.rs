@@ -61,15 +61,17 @@ impl UpdateArgs {
         let wanted = merge_update(current.clone(), &edit)?;
         let after = spec::new_task(wanted.clone(), String::new)?;
         let keeps_clock = keeps_clock(&current, &after)?;
-        self.options.warn_of_empty_values(true);
+        self.options.refuse_ignored(&wanted, true)?;
+        // A stored task stays editable.
+        if wanted.payload != current.payload {
+            pitfalls::refuse_literal_secrets(&wanted)?;
+        }
         // The node validates the calendars of a real update, which needs them only for its note.
         let calendars = calendars::of_task(client, &wanted).await;
         let calendars = if self.dry_run { calendars? } else { calendars.unwrap_or_default() };
         let announce = |timing| {
             if !keeps_clock || wanted.at != current.at {
                 schedule::announce(&wanted, timing, &calendars);
-            } else if let Some(note) = pitfalls::ignored_zone(&wanted) {
-                out::note(&schedule::note(&wanted.id, &note));
             }
         };
         let changes = changes::changes(&current, &views::from_spec(after));
@@ -91,7 +93,6 @@ impl UpdateArgs {
             .await?;
         note_backfill_end(&current, keeps_clock);
         announce(Timing::changed(&task));
-        pitfalls::warn_of_literal_secrets(&wanted);
         super::delivery::Delivery::of_tasks([&wanted]).warn(client).await;
         out.show(&task, |_| changes::changed(&changes))?;
         if !changes.is_empty() && out.is_table() {
