@@ -154,6 +154,37 @@ fn sighup_drains_a_worker_and_a_second_one_changes_nothing() {
 }
 
 #[test]
+fn command_of_run_starts_again_after_a_drain_only_on_request() {
+    let mut cluster = Cluster::new();
+    cluster.serve(PLAIN);
+    let server = cluster.server.clone();
+    let old = cluster.start(
+        PLAIN,
+        &["work", "--server", &server, "--allow-exec", "--drain-timeout", "1ms", "--slots", "4"],
+    );
+    let cases = [
+        ("plain", "--priority=5", 1),
+        ("again", "--delivery=at-least-once", 2),
+        ("retried", "--max-retries=1", 2),
+    ];
+    for (id, option, _) in cases {
+        let script = format!("echo >> {id}; [ -e release ] || sleep 60");
+        let run = ["run", "--detach", "--id", id, option, "--", "sh", "-c", &script];
+        assert_eq!(cluster.call(&run).0, 0);
+        until("the command starts", || cluster.path(id).exists());
+    }
+    send(old, Signal::TERM);
+    cluster.exit_code(old);
+    cluster.release();
+    cluster.worker(PLAIN);
+    for (id, _, starts) in cases {
+        let succeeded = cluster.call(&["task", "wait", id]).0 == 0;
+        let lines = fs::read(cluster.path(id)).expect("it has started").len();
+        assert_eq!((lines, succeeded), (starts, starts == 2), "{id}");
+    }
+}
+
+#[test]
 fn sighup_stops_dev_cleanly() {
     let mut cluster = Cluster::new();
     let dev = cluster.node(PLAIN, &["dev"]);

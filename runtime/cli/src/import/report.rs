@@ -83,7 +83,11 @@ impl Report {
     }
 
     /// Fails if there are too many entries, or if the task file would be too large.
-    pub(super) fn push(&mut self, entry: Entry) -> Result<(), Failure> {
+    pub(super) fn push(&mut self, mut entry: Entry) -> Result<(), Failure> {
+        if let Some(task) = entry.task.as_mut().ok().filter(|task| has_no_retries(task)) {
+            // The old scheduler would not start the job again after a restart either.
+            task.set_delivery(v1::Delivery::AtMostOnce);
+        }
         self.min_output_bytes += entry.min_output_bytes();
         self.entries.push(entry);
         check_count(self.entries.len())?;
@@ -150,6 +154,14 @@ impl Report {
             general.chain(notes.lines("note")).chain(warnings.lines("warning")).collect();
         messages.push(summary(total, left_out, ids.len()));
         Ok(Rendered { file, messages })
+    }
+}
+
+/// Whether the job, or one of its steps, is never retried. All steps share one `delivery`.
+fn has_no_retries(task: &v1::TaskSpec) -> bool {
+    match &task.steps[..] {
+        [] => task.max_retries == Some(0),
+        steps => steps.iter().any(|step| step.max_retries.or(task.max_retries) == Some(0)),
     }
 }
 

@@ -84,6 +84,10 @@ impl RunArgs {
         let mut spec = self.options.spec(EXEC, payload.into(), crate::now())?;
         spec.max_retries = Some(spec.max_retries.unwrap_or(0));
         let (id, once) = (spec.id.clone(), spec.max_retries == Some(0));
+        // Like a local command, it does not start again by itself, even if its worker restarts.
+        if once && spec.delivery() == v1::Delivery::Unspecified && spec.lost_retries.is_none() {
+            spec.set_delivery(v1::Delivery::AtMostOnce);
+        }
         let accepted = tokio::select! {
             biased;
             stopped = signals::next_stop_signal() => {

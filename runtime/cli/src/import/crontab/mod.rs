@@ -20,9 +20,9 @@ use crate::failure::Failure;
 
 const HEADER: &str = "\
 Written by `dtask import crontab`. These fields keep cron's behavior; remove one to get DTask's default:
-  misfire: skip    a missed fire time never runs; by default the latest one runs late
-  overlap: allow   a run starts while the previous one is running; by default it is skipped
-  max_retries: 0   a failed run is not retried; by default it is retried 3 times";
+  misfire: skip            a missed fire time never runs; by default the latest one runs late
+  overlap: allow           a run starts while the previous one is running; by default it is skipped
+  delivery: at_most_once   a run that fails or is cut off is not retried; by default it gets 3 retries";
 
 const WORKER_NOTE: &str = "unlike under cron, a command runs on any one worker (`dtask work \
     --allow-exec`), as the worker's user, in its directory and with its PATH, HOME, LOGNAME and \

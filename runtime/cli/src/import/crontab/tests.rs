@@ -25,7 +25,7 @@ fn entry_becomes_a_task_with_the_behavior_of_cron() {
     let expected = "\n---\n# Every weekday\nid: backup-4926dc20\ncron_expr: 30 2 * * 1-5\n\
                     timezone: Europe/Paris\nmisfire: skip\noverlap: allow\ntype: exec\n\
                     payload:\n  argv:\n  - /bin/sh\n  - -c\n  - /opt/backup.sh --all\n  \
-                    env:\n    SHELL: /bin/sh\nmax_retries: 0\n";
+                    env:\n    SHELL: /bin/sh\ndelivery: at_most_once\n";
     assert!(imported.file.ends_with(expected), "{}", imported.file);
     imported.assert_reports(&[
         "misfire: skip",
