@@ -412,11 +412,47 @@ fn dev_refuses_a_default_port_that_is_in_use() {
 }
 
 #[test]
+fn import_fails_until_each_omitted_job_and_user_is_named() {
+    let cron_job = |name: &str, container: &str| {
+        let pod = format!("{{spec: {{template: {{spec: {{containers: [{container}]}}}}}}}}");
+        let spec = format!("{{schedule: '@daily', jobTemplate: {pod}}}");
+        format!(
+            "---\napiVersion: batch/v1\nkind: CronJob\nmetadata: {{name: {name}}}\nspec: {spec}\n"
+        )
+    };
+    let k8s = cron_job("a", "{name: a, command: [a], securityContext: {runAsUser: 1000}}")
+        + &cron_job("b", "{name: b, image: b}");
+    let dkron = r#"[
+        {"name":"a","schedule":"@daily","executor":"shell","executor_config":{"command":"a"}},
+        {"name":"c","parent_job":"a","executor":"shell","executor_config":{"command":"c","su":"app"}},
+        {"name":"b","schedule":"@daily","executor":"grpc"}]"#;
+    let cases = [
+        ("crontab", "0 1 * * * root /a\n@reboot root /b\n", "line 2", "root"),
+        ("k8s", &k8s, "b", "1000"),
+        ("dkron", dkron, "b", "app"),
+    ];
+    let folder = temp_dir();
+    for (kind, input, job, user) in cases {
+        let file = folder.path().join(kind);
+        std::fs::write(&file, input).expect("it is written");
+        let import = ["import", kind, file.to_str().expect("text")];
+        let (omit, drop) = (["--omit", job], ["--drop-user", user]);
+        assert_eq!(run(&import).stdout, b"", "{kind}");
+        assert_fails(&[&import[..], &drop].concat(), 2, &[&format!("{job}: "), "--omit"]);
+        assert_fails(&[&import[..], &omit].concat(), 2, &[&format!("--drop-user {user}")]);
+        let accepted = [&import[..], &omit, &drop].concat();
+        let output = run(&accepted);
+        assert!(output.status.success() && !output.stdout.is_empty(), "{kind}: {output:?}");
+        assert_fails(&[&accepted[..], &["--omit", "a"]].concat(), 2, &["not a job that is left"]);
+    }
+}
+
+#[test]
 fn import_converts_files_of_other_schedulers() {
     let folder = temp_dir();
     let crontab = "30 2 * * * /opt/backup\n@reboot /opt/warm-up\n";
     std::fs::write(folder.path().join("crontab"), crontab).expect("it is written");
-    let args = ["import", "crontab", "crontab", "--timezone", "europe/paris"];
+    let args = ["import", "crontab", "crontab", "--timezone", "europe/paris", "--omit", "line 2"];
     let output = dtask(folder.path(), &args).output().expect("the binary runs");
     let [out, printed] =
         [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("text"));

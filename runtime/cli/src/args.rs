@@ -166,7 +166,7 @@ pub(crate) enum Command {
     #[command(
         subcommand,
         after_help = "Examples:
-  dtask import crontab /etc/crontab > schedules.yaml
+  crontab -l | dtask import crontab - > schedules.yaml
   dtask apply -f schedules.yaml --dry-run"
     )]
     Import(import::ImportCommand),

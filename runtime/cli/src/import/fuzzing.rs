@@ -48,6 +48,6 @@ fn text(bytes: &[u8]) -> Result<String, String> {
 fn render(report: Result<Report, Failure>) -> Result<Imported, String> {
     let mut report = report.map_err(|failure| failure.to_string())?;
     let tasks = report.entries_mut().iter().filter_map(|entry| entry.task.clone().ok()).collect();
-    let rendered = report.render().map_err(|failure| failure.to_string())?;
+    let (rendered, _) = report.render().map_err(|failure| failure.to_string())?;
     Ok(Imported { tasks, file: rendered.file })
 }

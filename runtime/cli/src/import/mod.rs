@@ -6,6 +6,7 @@ mod dkron;
 mod fields;
 pub(crate) mod fuzzing;
 mod k8s;
+mod losses;
 mod names;
 mod report;
 mod schedule;
@@ -32,7 +33,7 @@ const PREFIX_CHARS_MAX: usize = 32;
 pub(crate) enum ImportCommand {
     /// Convert a crontab into a task file
     #[command(
-        after_help = "Examples:\n  crontab -l | dtask import crontab - > schedules/cron.yaml\n  dtask import crontab /etc/crontab --timezone Europe/Paris\n  dtask import crontab crontab --keep-ids schedules/cron.yaml > new.yaml"
+        after_help = "Examples:\n  crontab -l | dtask import crontab - > schedules/cron.yaml\n  dtask import crontab /etc/crontab --timezone Europe/Paris --drop-user root\n  dtask import crontab crontab --keep-ids schedules/cron.yaml > new.yaml"
     )]
     Crontab(CrontabArgs),
     /// Convert the response of Dkron's GET /v1/jobs into a task file
@@ -61,6 +62,8 @@ pub(crate) struct FileArgs {
     /// Time zone of schedules that specify none [default: this machine's zone; UTC for k8s]
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
+    #[command(flatten)]
+    accepted: losses::AcceptedLosses,
 }
 
 /// `dtask import crontab`
@@ -99,7 +102,10 @@ impl ImportCommand {
                 k8s::import(&from.text()?, &zone, *containers)?
             }
         };
-        let Rendered { file, messages } = report.render()?;
+        let (Self::Crontab(CrontabArgs { from, .. }) | Self::Dkron(from) | Self::K8s { from, .. }) =
+            self;
+        let (Rendered { file, messages }, losses) = report.render()?;
+        from.accepted.check(&losses)?;
         let written = out::raw(file.as_bytes());
         messages.iter().for_each(|message| out::note(message));
         written

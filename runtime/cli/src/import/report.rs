@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use dtask_client::api::ApiError;
 use dtask_proto::v1;
 
+use super::losses::Losses;
 use super::secrets;
 use crate::failure::Failure;
 use crate::files::{input, write};
@@ -34,6 +35,8 @@ pub(super) struct Entry {
     /// Fields that are not carried over, and differences in behavior.
     pub notes: Vec<String>,
     pub paused: bool,
+    /// The users that the job runs as, which DTask cannot carry over.
+    pub users: Vec<String>,
     /// How many other jobs became steps of this task.
     pub merged: usize,
     /// The task, or the reason why the job is not carried over.
@@ -42,8 +45,8 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn new(label: String, task: Result<v1::TaskSpec, String>) -> Self {
-        let (source, comments, notes) = Default::default();
-        Self { label, source, comments, notes, paused: false, merged: 0, task }
+        let (source, comments, notes, users) = Default::default();
+        Self { label, source, comments, notes, paused: false, users, merged: 0, task }
     }
 
     fn min_output_bytes(&self) -> usize {
@@ -64,6 +67,7 @@ pub(super) struct Report {
     header: &'static str,
     /// Notes about the input as a whole.
     pub notes: Vec<String>,
+    pub losses: Losses,
     entries: Vec<Entry>,
     min_output_bytes: usize,
 }
@@ -79,7 +83,7 @@ impl Report {
     /// An empty report whose task file starts with `header` as a comment.
     pub(super) fn new(header: &'static str, notes: &[&str]) -> Self {
         let notes = notes.iter().map(|note| (*note).to_owned()).collect();
-        Self { header, notes, entries: Vec::new(), min_output_bytes: 0 }
+        Self { header, notes, losses: Losses::default(), entries: Vec::new(), min_output_bytes: 0 }
     }
 
     /// Fails if there are too many entries, or if the task file would be too large.
@@ -99,7 +103,8 @@ impl Report {
     }
 
     /// Renders the report without its invalid tasks. Fails if the task file would be too large.
-    pub(super) fn render(self) -> Result<Rendered, Failure> {
+    pub(super) fn render(self) -> Result<(Rendered, Losses), Failure> {
+        let mut losses = self.losses;
         let (mut tasks, mut omitted) = (String::new(), String::new());
         let (mut notes, mut warnings) = (Grouped::default(), Grouped::default());
         let (mut total, mut left_out) = (0, 0);
@@ -117,6 +122,7 @@ impl Report {
             });
             let label = match converted {
                 Ok((task, document)) => {
+                    losses.users.extend(entry.users);
                     found.extend(secrets::in_task(&task));
                     // A blank line before `---` would extend a block scalar that ends a document.
                     tasks += "---\n";
@@ -135,7 +141,8 @@ impl Report {
                     omitted += &comment(&comments);
                     omitted += &comment(&format!("Not carried over ({}): {reason}", entry.label));
                     omitted.extend(entry.source.lines().map(|line| comment(&format!("  {line}"))));
-                    warnings.add(&entry.label, format!("not carried over: {reason}"));
+                    notes.add(&entry.label, format!("not carried over: {reason}"));
+                    losses.jobs.push((entry.label.clone(), reason));
                     entry.label
                 }
             };
@@ -153,7 +160,7 @@ impl Report {
         let mut messages: Vec<_> =
             general.chain(notes.lines("note")).chain(warnings.lines("warning")).collect();
         messages.push(summary(total, left_out, ids.len()));
-        Ok(Rendered { file, messages })
+        Ok((Rendered { file, messages }, losses))
     }
 }
 
@@ -263,7 +270,8 @@ impl Imported {
     pub(super) fn new(report: Result<Report, Failure>) -> Self {
         use crate::files::{SourceFile, read};
 
-        let Rendered { file, messages } = report.and_then(Report::render).expect("a valid input");
+        let (Rendered { file, messages }, _) =
+            report.and_then(Report::render).expect("a valid input");
         let source = SourceFile { name: "imported.yaml".to_owned(), text: file.clone() };
         if let Err(failure) = read::tasks(&[source]) {
             panic!("{failure}\n{file}");

@@ -1,7 +1,6 @@
 //! Parses one line of a crontab: a variable, or a schedule with a user, options and a command.
 
 use super::OBVIOUS_USERS;
-use crate::import::shell;
 
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
@@ -146,13 +145,6 @@ impl<'a> Job<'a> {
             }
             (Some(true), Some(user)) => user,
             (None, Some(user)) if OBVIOUS_USERS.contains(&user) => user,
-            (None, Some(word)) if !shell::is_known_program(word) => {
-                notes.push(format!(
-                    "`{word}` is read as a program. If it is a user name, as in /etc/cron.d, import \
-                     again with `--system`"
-                ));
-                return Ok(None);
-            }
             (Some(false) | None, _) => return Ok(None),
         };
         notes.push(format!(

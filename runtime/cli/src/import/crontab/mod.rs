@@ -88,11 +88,18 @@ pub(super) fn import(text: &str, options: &Options<'_>) -> Result<Report, Failur
             variables.insert(name.to_owned(), value.into());
             continue;
         }
-        let mut notes = Vec::new();
+        let (mut notes, mut users) = (Vec::new(), Vec::new());
         let mut identity = ids::Identity::default();
         let task = if let Some(job) = Job::parse(line) {
             has_job = true;
             job.command(system, &mut notes).and_then(|command| {
+                users.extend(command.user.map(str::to_owned));
+                let is_unclear = |word: &&str| {
+                    system.is_none() && command.user.is_none() && !shell::is_known_program(word)
+                };
+                if let Some(word) = job.user().filter(is_unclear) {
+                    report.losses.possible_user.get_or_insert_with(|| word.to_owned());
+                }
                 identity = ids::Identity::new(&command, &comments);
                 convert(&job, &command, &variables, options.timezone, &mut notes)
             })
@@ -103,7 +110,7 @@ pub(super) fn import(text: &str, options: &Options<'_>) -> Result<Report, Failur
         };
         identities.push(identity);
         let entry = Entry::new(format!("line {number}"), task);
-        report.push(Entry { source: line.to_owned(), comments, notes, ..entry })?;
+        report.push(Entry { source: line.to_owned(), comments, notes, users, ..entry })?;
     }
     if let Some(number) = first_invalid.filter(|_| !has_job) {
         let message = format!("the input is not a crontab: line {number} is not a valid entry");

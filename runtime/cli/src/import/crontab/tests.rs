@@ -64,7 +64,8 @@ fn user_of_a_system_crontab_is_not_part_of_the_command() {
     imported.assert_reports(&["--system", "the user www-data is not carried over"]);
 
     let ambiguous = "0 1 * * * deploy /opt/sync\n";
-    run(ambiguous).assert_reports(&["`deploy` is read as a program", "--system"]);
+    let possible_user = |text| import(text, &options()).expect("valid").losses.possible_user;
+    assert_eq!(possible_user(ambiguous).as_deref(), Some("deploy"));
     let system = Imported::new(import(ambiguous, &Options { system: Some(true), ..options() }));
     assert_eq!(commands(&system), ["/opt/sync"]);
 
@@ -73,7 +74,8 @@ fn user_of_a_system_crontab_is_not_part_of_the_command() {
 
     let personal = run("0 1 * * * root /opt/a\n0 2 * * * cd /a && ./b\n0 3 * * * php artisan x\n");
     assert_eq!(commands(&personal), ["/opt/a", "cd /a && ./b", "php artisan x"]);
-    run("0 1 * * * mysql /usr/bin/mysqldump x\n").assert_reports(&["`mysql` is read as a program"]);
+    assert_eq!(possible_user("0 1 * * * mysql /usr/bin/mysqldump x\n").as_deref(), Some("mysql"));
+    assert_eq!(possible_user("0 3 * * * php artisan x\n"), None);
 
     for (path, expected) in [("/etc/crontab", true), ("cron.d/shop", true), ("crontab", false)] {
         assert_eq!(is_system_path(Path::new(path)), expected, "{path}");

@@ -69,17 +69,20 @@ pub(super) fn import(text: &str, timezone: &str, now: Timestamp) -> Result<Repor
 
     for index in children.remove("").unwrap_or_default() {
         let Some(root) = jobs[index].take() else { continue };
+        let mut users = Vec::from_iter(user_of(&values[index]));
         let mut descendants = Vec::new();
         let mut queue = VecDeque::from([root.name.clone()]);
         while let Some(parent) = queue.pop_front() {
             for child in children.remove(parent.as_str()).unwrap_or_default() {
                 let Some(job) = jobs[child].take() else { continue };
                 entries[child] = None;
+                users.extend(user_of(&values[child]));
                 queue.push_back(job.name.clone());
                 descendants.push(job);
             }
         }
         if let Some(entry) = &mut entries[index] {
+            entry.users = users;
             combine(entry, root, descendants);
         }
     }
@@ -121,6 +124,10 @@ fn job_list(text: &str) -> Result<Vec<Value>, Failure> {
         return Err(Failure::usage(message).hint(HINT));
     }
     Ok(items)
+}
+
+fn user_of(job: &Value) -> Option<String> {
+    job["executor_config"]["su"].as_str().filter(|user| !user.is_empty()).map(str::to_owned)
 }
 
 fn is_job(value: &Value) -> bool {

@@ -94,12 +94,22 @@ pub(super) fn import(
             (_, None) => format!("CronJob {number}"),
         };
         let source = text("spec", "schedule").map(|it| format!("schedule: {it}"));
+        let users = object.get("spec").map(users_of).unwrap_or_default();
         let (mut notes, mut paused) = (Vec::new(), false);
         let task = convert(Fields::new(object), timezone, options, &mut paused, &mut notes);
         let source = source.unwrap_or_default();
-        report.push(Entry { source, notes, paused, ..Entry::new(label, task) })?;
+        report.push(Entry { source, notes, paused, users, ..Entry::new(label, task) })?;
     }
     Ok(report)
+}
+
+/// The users that a CronJob's `spec` sets for its pod or its containers.
+fn users_of(spec: &Value) -> Vec<String> {
+    let pod = &spec["jobTemplate"]["spec"]["template"]["spec"];
+    let lists = ["initContainers", "containers"].map(|list| pod[list].as_array());
+    let parts = lists.into_iter().flatten().flatten().chain([pod]);
+    let users = parts.map(|it| &it["securityContext"]["runAsUser"]).filter(|it| !it.is_null());
+    users.map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned)).collect()
 }
 
 fn documents(text: &str) -> Result<Vec<Foreign>, Failure> {
