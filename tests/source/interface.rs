@@ -40,7 +40,7 @@ const LIMITS: [(&str, u64); 72] = [
     ("Batch size (gRPC payloads, or HTTP body)", limits::BATCH_BYTES_MAX as u64),
     ("gRPC message, or HTTP body with one task", limits::MESSAGE_BYTES_MAX as u64),
     ("gRPC request for a call that takes no payload", limits::PLAIN_REQUEST_BYTES_MAX as u64),
-    ("Tasks, steps, tags and other list items per gRPC message", dtask_proto::PARTS_MAX as u64),
+    ("Tasks, steps, tags and other list items per request", dtask_proto::PARTS_MAX as u64),
     ("Waiting clients per node", limits::WAITERS_MAX as u64),
     ("Results that a node is to push", limits::PUSHES_MAX as u64),
     ("Pushed result", limits::PUSHED_RESULT_BYTES_MAX as u64),
