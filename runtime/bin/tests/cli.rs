@@ -176,6 +176,13 @@ fn non_loopback_address_needs_insecure() {
 }
 
 #[test]
+fn allow_user_needs_a_known_user_and_a_node_that_checks_users() {
+    assert_fails(&["dev", "--allow-user", "no such user"], 2, &["unknown user `no such user`"]);
+    assert_fails(&["dev", "--allow-user", "root", "--insecure"], 2, &["restricts nothing"]);
+    assert_fails(&["dev", "--allow-user", "root", "--http", "0.0.0.0:80"], 2, &["--insecure"]);
+}
+
+#[test]
 fn cron_works_offline() {
     let next = |zone, after| {
         ["cron", "next", "30 2 * * *", "--timezone", zone, "--after", after, "--count", "2"]

@@ -111,7 +111,7 @@ pub(crate) enum Command {
     /// Start a local cluster with workers, for development
     ///
     /// Runs the scheduler nodes, the workers, the web UI and an SQLite history database in one
-    /// process, without authentication. The workers run any command that is submitted.
+    /// process. Only your user and root can use it. The workers run any command that is submitted.
     Dev(dev::DevArgs),
     /// Start a scheduler node
     Serve(serve::ServeArgs),

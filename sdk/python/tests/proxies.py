@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from addresses import free_address
 from test_processes import wait_until
 
+# Under root, nginx would run its workers as `nobody`, whom the node does not serve. Otherwise it ignores `user`.
 NGINX = """
-daemon off; pid nginx.pid; error_log stderr; worker_shutdown_timeout 1s;
+user root; daemon off; pid nginx.pid; error_log stderr; worker_shutdown_timeout 1s;
 events {{ worker_connections 2048; }}
 http {{
     access_log off;

@@ -18,7 +18,8 @@ export async function startProxy(name: 'nginx' | 'haproxy', node: string, second
   const [folder, address] = [temporary(), await freeAddress()];
   const file = join(folder, 'proxy.conf');
   const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((it) => `${it}_temp_path ${it};`);
-  const nginx = `daemon off; pid nginx.pid; error_log stderr crit; events { worker_connections 2048; }
+  // Under root, nginx would run its workers as `nobody`, whom the node does not serve. Otherwise it ignores `user`.
+  const nginx = `user root; daemon off; pid nginx.pid; error_log stderr crit; events { worker_connections 2048; }
     ${seconds ? `worker_shutdown_timeout 1s;` : ''}
     http {
       access_log off; ${paths.join(' ')} ${seconds ? `grpc_read_timeout ${seconds}s;` : ''}

@@ -10,6 +10,7 @@ mod rotation;
 mod routes;
 mod socket;
 mod threats;
+mod users;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

@@ -13,7 +13,7 @@ use dtask_tests::cluster::dtask;
 use super::SecuredCluster;
 
 /// Runs a command, and checks its exit status and that its output contains `word`.
-fn expect_exit(command: &mut Command, code: i32, word: &str) -> Result<()> {
+pub(super) fn expect_exit(command: &mut Command, code: i32, word: &str) -> Result<()> {
     let output = command.output()?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     let status = output.status;

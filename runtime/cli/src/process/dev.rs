@@ -12,6 +12,7 @@ use super::log;
 use super::log::LogFormat;
 use super::secrets::SecretOptions;
 use super::serve::{check_listen, startup_failure, until_signalled};
+use super::users::UserOptions;
 use super::work::GraceOptions;
 use crate::failure::Failure;
 
@@ -76,9 +77,11 @@ pub(crate) struct DevArgs {
     /// Log level: error, warn, info or debug
     #[arg(long, env = "DTASK_LOG", value_name = "FILTER", default_value = "warn")]
     log: String,
-    /// Allow listening on non-loopback addresses without TLS or authentication
+    /// Serve every user and allow non-loopback addresses, without TLS or authentication
     #[arg(long, help_heading = "Network")]
     insecure: bool,
+    #[command(flatten)]
+    users: UserOptions,
     /// Stop the clock at this time. Each line on standard input, such as 90s, advances it, and
     /// the process exits when standard input closes. With existing data, it starts no earlier than
     /// the last change. The SDKs' test kits use this option
@@ -107,6 +110,7 @@ impl DevArgs {
             secrets: self.secrets.parse()?,
             grace: self.grace.parse()?,
             insecure: self.insecure,
+            allowed_users: self.users.parse(self.insecure)?,
             watchdog: Some(dtask_client::platform::own_program().map_err(startup_failure)?),
             program: std::env::args().next().unwrap_or_else(|| "dtask".to_owned()),
         };

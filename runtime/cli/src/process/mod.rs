@@ -5,6 +5,7 @@ pub(super) mod dev;
 pub(super) mod log;
 mod secrets;
 pub(super) mod serve;
+mod users;
 pub(super) mod work;
 
 /// Keeps a user from judging DTask's speed by the build of a plain `cargo run`.

@@ -21,6 +21,7 @@ use dtask_server::serve::{self, HistoryChoice, Listen, LostDirectory, ServeConfi
 use rustix::fs::Mode;
 
 use super::log::{self, LogOptions};
+use super::users::UserOptions;
 use crate::failure::{Failure, code};
 use crate::signals::Signals;
 
@@ -217,7 +218,7 @@ pub(crate) struct ServeArgs {
     /// every node
     #[arg(long, env = "DTASK_SSO", value_name = "FILE", help_heading = "Security")]
     sso: Option<PathBuf>,
-    /// Allow listening on non-loopback addresses without TLS or authentication
+    /// Serve every user and allow non-loopback addresses, without TLS or authentication
     #[arg(
         long,
         env = "DTASK_INSECURE",
@@ -225,6 +226,8 @@ pub(crate) struct ServeArgs {
         help_heading = "Security"
     )]
     insecure: bool,
+    #[command(flatten)]
+    users: UserOptions,
     #[command(flatten)]
     log: LogOptions,
     /// For tests: minimum size of the Raft log before a snapshot is taken
@@ -239,11 +242,12 @@ impl ServeArgs {
         set_private_umask();
         let config = || self.clone().config(proof.clone());
         let first = config()?;
+        let users = self.users.parse(self.insecure || proof.is_some())?;
         let lost = if self.auto_replace { LostDirectory::Replace } else { LostDirectory::Refuse };
         until_signalled(async |mut shutdown| {
             let mut next = first;
             loop {
-                match serve::run(next, lost, &mut shutdown).await {
+                match serve::run(next, &users, lost, &mut shutdown).await {
                     Err(ServeError::LeftOut) => next = config().map_err(|_| ServeError::LeftOut)?,
                     result => return result,
                 }

@@ -2,7 +2,7 @@
 //!
 //! Each facility has a Linux implementation and a portable one that needs only POSIX calls and
 //! `ps`. Other systems, such as macOS, use the portable one. A Linux build contains both, and tests
-//! select the portable one by setting [`SWITCH`].
+//! select the portable one by setting [`SWITCH`]. Only `users` has calls specific to macOS.
 
 mod children;
 mod exit;
@@ -10,11 +10,14 @@ pub mod init;
 mod kill_timer;
 #[cfg(target_os = "linux")]
 mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
 pub mod members;
 mod posix;
 pub mod relatives;
 #[cfg(test)]
 mod tests;
+pub mod users;
 
 use std::fs::File;
 use std::io;

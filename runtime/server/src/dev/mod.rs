@@ -51,8 +51,10 @@ pub struct DevConfig {
     pub allow_http: Vec<dtask_worker::UrlPrefix>,
     pub secrets: dtask_worker::Secrets,
     pub grace: dtask_worker::Grace,
-    /// Allows listening on other addresses than loopback.
+    /// Serves every user, and allows other addresses than loopback.
     pub insecure: bool,
+    /// The ids of the users to serve besides this process's user and root.
+    pub allowed_users: Vec<u32>,
     /// The program name to use in the printed example commands.
     pub program: String,
     /// The binary to run as the workers' watchdog, usually this one. Without it, commands are
@@ -155,10 +157,9 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<RunningNode>, Option<ManualClo
     let sockets = grpc.into_iter().zip(http);
     let mut clock = None;
     let mut start = |node| {
-        let Some(time) = config.clock else { return node::start(node) };
-        let (running, moved) = node::start_with_manual_clock(node, time)?;
-        clock = Some(moved);
-        Ok(running)
+        let running;
+        (running, clock) = node::start_for(node, &config.allowed_users, config.clock)?;
+        Ok::<_, ServeError>(running)
     };
     let nodes = (1..).zip(sockets).map(|(id, (grpc, http))| {
         start(ServeConfig {

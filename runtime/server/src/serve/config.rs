@@ -74,7 +74,7 @@ pub struct ServeConfig {
     pub own_certificate: Option<(PathBuf, PathBuf)>,
     /// The file that configures single sign-on.
     pub sso: Option<PathBuf>,
-    /// Allows listening on other addresses than loopback without authentication.
+    /// Without credentials, serves every user and allows other addresses than loopback.
     pub insecure: bool,
     /// The log size in bytes below which no snapshot is taken. `None` uses the default.
     pub snapshot_log_bytes_min: Option<u64>,

@@ -18,6 +18,7 @@ use super::join::{LostDirectory, StartRole};
 use super::lifecycle::NodeParts;
 use super::manual_clock::{ClockControl, ManualClock, ManualClockNode};
 use super::{history, join, lifecycle, memory, replace, upgrade};
+use crate::edge::authn::allowed_users::AllowedUsers;
 use crate::edge::connections::ConnectionLimiter;
 use crate::edge::listener::Socket;
 use crate::host::event_loop::StopReason;
@@ -42,9 +43,11 @@ pub struct RunningNode {
 }
 
 /// Runs a node until `shutdown` resolves. The node then has a few seconds to transfer leadership
-/// and finish its requests. Fails if the node cannot start or stops by itself.
+/// and finish its requests. Fails if the node cannot start or stops by itself. `allowed_users` has
+/// the ids from `--allow-user`.
 pub async fn run(
     mut config: ServeConfig,
+    allowed_users: &[u32],
     lost: LostDirectory,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
@@ -61,7 +64,7 @@ pub async fn run(
     let (others, configured, log) = (join::others(&config), config.id, lost.log(&config)?);
     let data = config.data.clone();
     let (handle, inbox) = inbox();
-    let mut node = start_with(config, &log, (handle.clone(), inbox), None)?;
+    let mut node = start_with(config, allowed_users, &log, (handle.clone(), inbox), None)?;
     let (id, own) = (node.id, node.grpc.to_string());
     let left_out = async {
         match entered {
@@ -114,8 +117,7 @@ pub async fn run(
 /// Starts a node. It opens the data directory before it binds the ports, so that a second copy of a
 /// node reports the directory as in use.
 pub fn start(config: ServeConfig) -> Result<RunningNode, ServeError> {
-    let log = config.log_options();
-    start_with(config, &log, inbox(), None)
+    Ok(start_for(config, &[], None)?.0)
 }
 
 /// Starts a single node in a new directory, with a manual clock that is set to `time`.
@@ -123,14 +125,25 @@ pub fn start_with_manual_clock(
     config: ServeConfig,
     time: Timestamp,
 ) -> Result<(RunningNode, ManualClock), ServeError> {
+    let (node, clock) = start_for(config, &[], Some(time))?;
+    Ok((node, clock.expect("a node with a time has a manual clock")))
+}
+
+/// Starts a node that also serves `allowed_users`. If there is a `time`, it gets a manual clock.
+pub(crate) fn start_for(
+    config: ServeConfig,
+    allowed_users: &[u32],
+    time: Option<Timestamp>,
+) -> Result<(RunningNode, Option<ManualClock>), ServeError> {
     let (handle, inbox) = inbox();
-    let (calendar, clock_control) = ManualClock::new(time, handle.clone());
+    let (clock, clock_control) = time.map(|time| ManualClock::new(time, handle.clone())).unzip();
     let log = config.log_options();
-    Ok((start_with(config, &log, (handle, inbox), Some(clock_control))?, calendar))
+    Ok((start_with(config, allowed_users, &log, (handle, inbox), clock_control)?, clock))
 }
 
 fn start_with(
     mut config: ServeConfig,
+    allowed_users: &[u32],
     log: &RaftLogOptions,
     (handle, inbox): (NodeHandle, Inbox),
     clock_control: Option<ClockControl>,
@@ -148,6 +161,9 @@ fn start_with(
     let ServeConfig { grpc, http, .. } = config;
     let (grpc_socket, grpc) = grpc.bind("--grpc")?;
     let (http_socket, http) = http.bind("--http")?;
+    if authenticator.tls().is_none() && !config.insecure {
+        authenticator.allowed_users.get_or_init(|| AllowedUsers::new(allowed_users, grpc));
+    }
     let history = history::choose(&config.history, handle.clone())?;
     let (stop, stopping) = watch::channel(false);
     let (alive, life) = watch::channel(());

@@ -1,6 +1,7 @@
 //! The calls that only Linux has.
 
 pub(super) mod procfs;
+pub(super) mod sockets;
 mod timer;
 
 use std::io;

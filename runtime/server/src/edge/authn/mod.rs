@@ -1,10 +1,13 @@
-//! Authentication (P11, P12). Without a cluster key every request is anonymous. With one, a client
-//! must present the key, as nodes do, or an access token.
+//! Authentication (P11, P12). Without a cluster key every request is anonymous, and only
+//! `allowed_users` may send one. With a key, a client must present it, as nodes do, or an access
+//! token.
 //!
 //! The node that receives a request checks it, and the leader checks a forwarded request again,
 //! because the follower may not have applied a revocation yet.
 
 mod admit;
+#[cfg(not(madsim))]
+pub(crate) mod allowed_users;
 mod catch_up;
 mod errors;
 pub(crate) mod local;
@@ -47,6 +50,9 @@ pub struct Authenticator {
     /// Set when the node starts, if it has single sign-on.
     #[cfg(not(madsim))]
     pub(crate) sso: std::sync::OnceLock<super::sso::Sso>,
+    /// Set when the node starts, if it has neither credentials nor `--insecure`.
+    #[cfg(not(madsim))]
+    pub(crate) allowed_users: std::sync::OnceLock<allowed_users::AllowedUsers>,
 }
 
 /// The access tokens in the replicated state, as far as this node has applied it.
@@ -75,6 +81,8 @@ impl Authenticator {
             crowded_login: tokio::sync::Mutex::new(()),
             #[cfg(not(madsim))]
             sso: std::sync::OnceLock::new(),
+            #[cfg(not(madsim))]
+            allowed_users: std::sync::OnceLock::new(),
         }
     }
 

@@ -106,10 +106,16 @@ const USE_HTTPS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     this node requires TLS; use https://\n";
 
-/// Performs the TLS handshake if the cluster is secured. `None` if it fails or times out.
+/// Performs the TLS handshake if the cluster is secured, and otherwise checks the client's user.
+/// `None` if the handshake fails or times out.
 pub async fn handshake(connection: LimitedStream) -> Option<AcceptedStream> {
     let guest = connection.connection.clone();
     let Some(tls) = guest.limiter.authenticator.tls() else {
+        if let Some(users) = guest.limiter.authenticator.allowed_users.get()
+            && let Some(refusal) = users.refusal(&connection.stream).await
+        {
+            guest.refusal.get_or_init(|| refusal);
+        }
         return Some(AcceptedStream::Plain(connection));
     };
     let attempt = async {
@@ -169,9 +175,11 @@ impl AcceptedStream {
     }
 
     /// Whether the client may send Raft messages: it presented a node certificate, or the cluster
-    /// has no authentication.
+    /// has no key and serves the client's user.
     pub(crate) fn may_be_node(&self) -> bool {
-        matches!(self, Self::Plain(_)) || self.connection().is_node.load(Ordering::Relaxed)
+        let connection = self.connection();
+        (matches!(self, Self::Plain(_)) && connection.refusal.get().is_none())
+            || connection.is_node.load(Ordering::Relaxed)
     }
 
     /// See [`LimitedStream::move_to_this_thread`]. A connection to the admin socket never moves.

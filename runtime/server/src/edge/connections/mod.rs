@@ -95,6 +95,8 @@ pub struct Connection {
     waker: AtomicWaker,
     /// The client presented a node certificate, or connected through the admin socket.
     is_node: AtomicBool,
+    /// The error for every request, if the client is a local user that the node does not serve.
+    refusal: OnceLock<ApiError>,
     /// The access tokens that have been used on this connection, each with whether its client
     /// trusts all cluster keys.
     callers: Mutex<Vec<(Caller, Option<bool>)>>,
@@ -196,6 +198,7 @@ impl ConnectionLimiter {
             evicted: AtomicBool::new(false),
             waker: AtomicWaker::new(),
             is_node: AtomicBool::new(false),
+            refusal: OnceLock::new(),
             callers: Mutex::default(),
             session_requests: Mutex::default(),
             quotas: Mutex::default(),
@@ -327,12 +330,11 @@ impl Connection {
         let shows_key = self.is_node.load(Ordering::Relaxed);
         // Only a node can forward requests, so the header is ignored for other clients.
         let forwarded = shows_key && headers.contains_key(FORWARDED);
-        let caller = self.limiter.authenticator.admit(
-            RequestSource { is_node: shows_key, forwarded },
-            permission,
-            headers,
-            freshness,
-        );
+        let source = RequestSource { is_node: shows_key, forwarded };
+        let caller = match self.refusal.get() {
+            Some(refusal) => Err(refusal.clone()),
+            None => self.limiter.authenticator.admit(source, permission, headers, freshness),
+        };
         let context = caller.and_then(|caller| match forwarded {
             true => Ok(RequestContext::new(caller)),
             false => RequestContext::with_namespace(caller, permission, headers),

@@ -1,6 +1,6 @@
-//! Limits the memory that unauthenticated clients can hold on a secured node. They get responses
-//! too, such as the web UI or a refusal, and each unread one holds up to 512 KiB. Only the
-//! connections with the most recent such requests are kept.
+//! Limits the memory that unauthenticated clients and refused local users can hold. They get
+//! responses too, such as the web UI or a refusal, and each unread one holds up to 512 KiB. Only
+//! the connections with the most recent such requests are kept.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -34,7 +34,7 @@ impl Connection {
     }
 
     fn is_unauthenticated(&self) -> bool {
-        self.limiter.authenticator.tls().is_some()
+        (self.limiter.authenticator.tls().is_some() || self.refusal.get().is_some())
             && !self.is_node.load(Ordering::Relaxed)
             && self.callers.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }

@@ -39,6 +39,7 @@ fn config(dir: &Path, nodes: u32) -> DevConfig {
         secrets: dtask_worker::Secrets::default(),
         grace: dtask_worker::Grace::default(),
         insecure: false,
+        allowed_users: Vec::new(),
         program: "dtask".to_owned(),
         // A test binary cannot act as the watchdog.
         watchdog: None,
