@@ -84,15 +84,18 @@ fn killed_children_and_failed_attempts_are_reported() -> Result<()> {
     worker.kill()?;
     worker.wait()?;
     let (killed, failed) = (killed?, failed?);
-    ensure!(killed.status.success() && failed.status.code() == Some(3), "{killed:?} {failed:?}");
+    ensure!(
+        killed.status.code() == Some(125) && failed.status.code() == Some(3),
+        "{killed:?} {failed:?}"
+    );
     let executions = call(&["task", "executions", "background"])?.stdout;
     let log = std::fs::read_to_string(log)?;
     for text in [&String::from_utf8(killed.stderr)?, &String::from_utf8(executions)?, &log] {
         ensure!(text.contains("killed 1 child process"), "{text}");
     }
     let failures: Vec<_> = log.lines().filter(|line| line.contains("attempt failed")).collect();
-    ensure!(failures.len() == 1, "{log}");
-    ensure!(failures[0].contains("broken") && failures[0].contains("exit code 3"), "{log}");
+    ensure!(failures.len() == 2 && failures[0].contains("background"), "{log}");
+    ensure!(failures[1].contains("broken") && failures[1].contains("exit code 3"), "{log}");
     Ok(())
 }
 

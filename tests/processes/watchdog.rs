@@ -22,8 +22,8 @@ struct WatchdogFixture {
     workers: Vec<Child>,
 }
 
-/// The line that a handler records at its start: its process id, its child's, and its fencing
-/// token.
+/// The line that a handler records at its start: its process id, its grandchild's, and its
+/// fencing token.
 #[derive(Debug)]
 struct HandlerStart {
     first: String,
@@ -78,11 +78,12 @@ impl WatchdogFixture {
         }
     }
 
-    /// Starts a worker whose `sleep` handler spawns a sleeping child, records both process ids and
-    /// waits. The payload is the number of seconds to sleep.
+    /// Starts a worker whose `sleep` handler has a sleeping grandchild in another process group,
+    /// which records both process ids. The payload is the number of seconds to sleep.
     fn worker(&mut self, name: &str, lease: &str) -> Pid {
         let handler = format!(
-            "sleep=read long; sleep ${{long:-600}} & echo $$ $! $DTASK_TASK_FENCING_TOKEN >> {}; wait",
+            "sleep=read long; timeout 700 sh -c 'echo $0 $$ $DTASK_TASK_FENCING_TOKEN >> {}; \
+             exec sleep $1' $$ ${{long:-600}} & wait",
             self.marks().display()
         );
         let child = dtask()

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// How long handlers and their child processes have to exit. The lease limits both periods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grace {
-    /// Time from a command's exit until the rest of its process group gets SIGTERM.
+    /// Time from a command's exit until the rest of its session gets SIGTERM.
     pub child: Duration,
     /// Time from SIGTERM to SIGKILL.
     pub kill: Duration,

@@ -155,6 +155,29 @@ fn failed_call_ends_the_attempt_whatever_the_script_does_next() -> Result<()> {
 }
 
 #[test]
+fn background_work_of_a_step_finishes_or_fails_the_run() -> Result<()> {
+    let scripts = Scripts::start_with(4, "--child-grace 5s")?;
+    let script = |seconds: u32, then: &str| {
+        let work = format!(r#"(sleep {seconds}; echo uploaded >> "$TRACE") > /dev/null 2>&1 &"#);
+        format!("dtask flow step upload -- sh -c '{work}'; dtask flow {then}; note rested")
+    };
+    scripts.submit("short", "", &script(2, "sleep rest 1s"))?;
+    scripts.submit("long", "", &script(600, "sleep rest 1s"))?;
+    scripts.submit("retried", "", &script(600, "step flaky -- false"))?;
+    // A replay starts the script's own helper again, and nothing under `timeout` outlives a wait.
+    let nested = r#"sleep 600 & timeout 600 sh -c 'dtask flow sleep rest 1s; echo woke >> "$TRACE"'
+        kill $!"#;
+    scripts.submit("nested", "", nested)?;
+    scripts.succeeds("short", &["uploaded", "rested"])?;
+    scripts.succeeds("nested", &["woke"])?;
+    for id in ["long", "retried"] {
+        scripts.fails(id, "after the script's last call")?;
+        ensure!(scripts.attempts(id)?.len() == 1 && scripts.trace(id).is_empty(), "{id}");
+    }
+    Ok(())
+}
+
+#[test]
 fn cancelled_step_keeps_its_grace_period_and_is_not_recorded() -> Result<()> {
     let scripts = Scripts::start(1)?;
     let body = "trap 'sleep 0.5; echo bye >&2; note cleaned; exit 1' TERM

@@ -1,6 +1,7 @@
 //! The definitions that the Linux and the portable implementation share.
 
 use dtask_core::time::Instant;
+use rustix::process::Pid;
 
 /// A monotonic clock that all processes share and that advances while the machine sleeps.
 #[cfg(target_os = "linux")]
@@ -16,11 +17,17 @@ pub(super) const fn instant(seconds: u64, nanos: u64) -> Instant {
     Instant::from_micros(seconds.saturating_mul(1_000_000) + nanos / 1_000)
 }
 
-/// The process group of a process, or `None` if the process is gone.
-pub(super) fn group_of(pid: i32) -> Option<i32> {
-    // The wrapper in rustix requires a positive result, but kernel threads are in group 0.
+/// The process group of a process, or `None` if the process is gone or its group has no id here.
+pub(super) fn group_of(pid: i32) -> Option<Pid> {
+    // The wrapper in rustix requires a positive result, but a group outside the PID namespace is 0.
     // SAFETY: `getpgid` takes and returns plain integers and accesses no memory of this process.
-    Some(unsafe { libc::getpgid(pid) }).filter(|group| *group != -1)
+    Pid::from_raw(unsafe { libc::getpgid(pid) }.max(0))
+}
+
+/// The session of a process, or `None` if the process is gone. Kernel threads are in session 0.
+pub(super) fn session_of(pid: i32) -> Option<i32> {
+    // SAFETY: `getsid` takes and returns plain integers and accesses no memory of this process.
+    Some(unsafe { libc::getsid(pid) }).filter(|session| *session != -1)
 }
 
 /// Exits immediately with the status that a shell reports for SIGKILL. It is async-signal-safe.

@@ -57,15 +57,25 @@ async fn exit_is_seen_on_a_kernel_without_pidfd() {
 }
 
 #[tokio::test]
-async fn group_lists_running_processes_but_not_zombies() {
-    let mut child = Command::new("sleep").arg("600").process_group(0).spawn().expect("it starts");
-    let group = Pid::from_child(&child);
-    let found = members::running(group, None);
+async fn session_lists_running_processes_but_not_zombies() {
+    let mut command = Command::new("sleep");
+    // SAFETY: the hook is async-signal-safe.
+    unsafe { command.arg("600").process_group(0).pre_exec(members::start_session) };
+    let mut child = command.spawn().expect("it starts");
+    let session = Pid::from_child(&child);
+    let found = members::running(&[session], None);
     child.kill().expect("the child exists");
     assert_eq!(found.expect("a listing").len(), 1);
-    ExitWatch::new(group).expect("a watch").exited().await.expect("no error");
-    assert!(members::running(group, None).expect("a listing").is_empty());
+    ExitWatch::new(session).expect("a watch").exited().await.expect("no error");
+    assert!(members::running(&[session], None).expect("a listing").is_empty());
     child.wait().expect("it was not reaped");
+}
+
+#[test]
+fn signal_reaches_a_process_that_has_not_started_its_session_yet() {
+    let mut child = Command::new("sleep").arg("30").spawn().expect("it starts");
+    members::signal_child(Pid::from_child(&child), Signal::TERM);
+    assert_eq!(child.wait().expect("it was not reaped").signal(), Some(libc::SIGTERM));
 }
 
 #[test]

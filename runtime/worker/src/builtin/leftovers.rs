@@ -4,89 +4,95 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use dtask_client::platform::members::GroupMember;
+use dtask_client::platform::members::{self, Member};
 use dtask_core::spec::text::format_duration_ms;
 use dtask_core::worker::HandlerSignal;
+use rustix::process::Pid;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 
-use super::group::ProcessGroup;
+use super::process_session::ProcessSession;
 use crate::Grace;
 
-/// The first interval between two checks of the group. It doubles up to [`POLL_MAX`].
+/// The first interval between two checks of the session. It doubles up to [`POLL_MAX`].
 const POLL_MIN: Duration = Duration::from_millis(1);
 /// The longest interval, and so the longest delay that polling adds to an attempt.
 const POLL_MAX: Duration = Duration::from_millis(50);
 /// Maximum number of program names in a message.
 const NAMES_MAX: usize = 5;
 
-/// The message for an attempt whose output was still held open after its process group had ended.
-pub(super) const ESCAPED: &str = "a process left the command's process group (as under `timeout` or \
-    `setsid`) and was still running: the worker could neither wait for it nor stop it, and closed its output";
+/// The message for an attempt whose output was still held open after its session had ended.
+pub(super) const ESCAPED: &str = "a daemon (as under `setsid`) kept the command's output open, and \
+    the worker has closed it; redirect the daemon's output";
 
-/// Waits until the rest of the group has exited, after its first process has. `signals` are the
-/// worker's requests to stop the attempt, and `received` is the last one so far.
+/// Waits until the rest of the session has exited or has had SIGKILL, after its first process has
+/// exited. `signals` are the worker's requests to stop the attempt, and `received` is the last one
+/// so far.
 ///
-/// Returns a message for the attempt if child processes were signalled after the command's exit. The
-/// caller then reaps the group, which sends SIGKILL to any that remain.
+/// Returns an error for the attempt if the command exited by itself and its children were killed.
 pub(super) async fn wait(
-    group: &ProcessGroup,
+    session: &ProcessSession,
     grace: Grace,
     signals: &mut UnboundedReceiver<HandlerSignal>,
     received: Option<HandlerSignal>,
 ) -> Option<String> {
-    if received == Some(HandlerSignal::Kill)
-        || group.leftovers().is_ok_and(|found| found.is_empty())
-    {
+    if let Some(received) = received {
+        // The whole session has had that signal, and the worker decides when SIGKILL follows.
+        if received == HandlerSignal::Term && !exits_before_kill(session, signals).await {
+            session.signal(HandlerSignal::Kill);
+        }
         return None;
-    }
-    if received == Some(HandlerSignal::Term) {
-        // The whole group has had SIGTERM, and the worker decides when SIGKILL follows.
-        let exited = exits_before_kill(group, signals).await;
-        let processes = if exited { None } else { describe(group.leftovers()) };
-        return processes.map(|processes| message(&processes, "at the end of --kill-grace", false));
     }
     let requested = tokio::select! {
         biased;
-        () = empty(group) => return None,
+        () = none_left(|| session.leftovers()) => return None,
         // A closed channel means that the worker is gone.
         signal = signals.recv() => Some(signal.unwrap_or(HandlerSignal::Kill)),
         () = sleep(grace.child) => None,
     };
-    let processes = describe(group.leftovers())?;
-    group.signal(requested.unwrap_or(HandlerSignal::Term));
-    let exited = requested != Some(HandlerSignal::Kill)
-        && timeout(grace.kill, exits_before_kill(group, signals)).await.unwrap_or(false);
-    let when = if requested.is_some() {
-        "when the attempt was stopped".to_owned()
-    } else {
-        let millis = u64::try_from(grace.child.as_millis()).unwrap_or(u64::MAX);
-        format!("{} after the command exited (--child-grace)", format_duration_ms(millis))
-    };
-    Some(message(&processes, &when, exited))
+    let processes = describe(session.leftovers())?;
+    let mut exited = false;
+    if requested != Some(HandlerSignal::Kill) {
+        session.signal(HandlerSignal::Term);
+        exited = timeout(grace.kill, exits_before_kill(session, signals)).await.unwrap_or(false);
+    }
+    if !exited {
+        session.signal(HandlerSignal::Kill);
+    }
+    Some(match requested {
+        Some(_) => format!("killed {processes} when the attempt was stopped"),
+        None => overdue(&processes, grace, "the command exited"),
+    })
 }
 
-/// Whether the group becomes empty before the worker asks for SIGKILL.
+/// Waits for the background work of a durable script that is about to be killed, because a
+/// replay skips the step that started it. Returns an error for the attempt if some is left.
+pub(super) async fn wait_for_orphans(session: Pid, grace: Grace) -> Option<String> {
+    timeout(grace.child, none_left(|| members::orphans(session))).await.err()?;
+    Some(overdue(&describe(members::orphans(session))?, grace, "the script's last call"))
+}
+
+/// Whether the session becomes empty before the worker asks for SIGKILL.
 async fn exits_before_kill(
-    group: &ProcessGroup,
+    session: &ProcessSession,
     signals: &mut UnboundedReceiver<HandlerSignal>,
 ) -> bool {
     let kill = async { while signals.recv().await == Some(HandlerSignal::Term) {} };
     tokio::select! {
         biased;
-        () = empty(group) => true,
+        () = none_left(|| session.leftovers()) => true,
         () = kill => false,
     }
 }
 
-/// Resolves when no process of the group is running. A failed search is repeated.
-async fn empty(group: &ProcessGroup) {
+/// Resolves when `search` finds no process. A failed search is repeated.
+async fn none_left(search: impl Fn() -> io::Result<Vec<Member>>) {
     let mut interval = POLL_MIN;
-    let mut known: Option<GroupMember> = None;
+    let mut known: Option<Member> = None;
     loop {
         // Checking one known process is much cheaper than searching all of them.
-        if !known.as_ref().is_some_and(|member| member.seems_running(group.id())) {
-            known = match group.leftovers() {
+        if !known.as_ref().is_some_and(Member::seems_running) {
+            known = match search() {
                 Ok(found) if found.is_empty() => return,
                 Ok(mut found) => found.pop(),
                 Err(_) => None,
@@ -98,7 +104,7 @@ async fn empty(group: &ProcessGroup) {
 }
 
 /// Counts and names the processes, or returns `None` if there are none.
-fn describe(found: io::Result<Vec<GroupMember>>) -> Option<String> {
+fn describe(found: io::Result<Vec<Member>>) -> Option<String> {
     let found = match found {
         Ok(found) => found,
         Err(error) => return Some(format!("any child processes (cannot list them: {error})")),
@@ -115,7 +121,10 @@ fn describe(found: io::Result<Vec<GroupMember>>) -> Option<String> {
     }
 }
 
-fn message(processes: &str, when: &str, exited_on_term: bool) -> String {
-    let signal = if exited_on_term { "SIGTERM" } else { "SIGKILL" };
-    format!("killed {processes} with {signal}: still running {when}, so output may be incomplete")
+fn overdue(processes: &str, grace: Grace, event: &str) -> String {
+    let period = format_duration_ms(u64::try_from(grace.child.as_millis()).unwrap_or(u64::MAX));
+    format!(
+        "killed {processes} still running {period} after {event} (--child-grace); use `wait` to \
+         let background work finish, and `kill` an idle helper or start it with `setsid`"
+    )
 }

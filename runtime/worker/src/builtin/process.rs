@@ -1,6 +1,7 @@
-//! Runs a handler as a process group with a clean environment, and captures its output.
+//! Runs a handler in its own session with a clean environment, and captures its output.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dtask_core::frame::{Assignment, Pipe};
-use dtask_core::spec::durable::WriteResult;
+use dtask_core::spec::durable::{Suspension, WriteResult};
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
 use dtask_core::worker::{HandlerExit, HandlerSignal, write_cost};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
@@ -22,9 +23,9 @@ use tokio::sync::{mpsc, watch};
 use super::attempt_dir::{AttemptDir, RequestedDelays, random_stem};
 use super::durable::{self, Flow, FlowControl};
 use super::environment::{task_env, trace_env};
-use super::group::ProcessGroup;
 use super::last_line::StderrTail;
 use super::outcome::{CapturedStdout, StdoutUse, ending, exit_code, not_started};
+use super::process_session::ProcessSession;
 use super::secrets::SecretMask;
 use super::watchdog::Watchdog;
 use super::{leftovers, memory};
@@ -34,9 +35,9 @@ use crate::runner::{AttemptControl, AttemptEvents, AttemptLog, Runner, RunnerSta
 const READ_BYTES: usize = 16 << 10;
 /// The read size while a client is attached, which is the capacity of a pipe.
 const READ_ATTACHED_BYTES: usize = 64 << 10;
-/// How long to wait for a pipe that an escaped process keeps open after the group has exited.
+/// How long to wait for a pipe that a daemon keeps open after the session has exited.
 const PIPE_GRACE: Duration = Duration::from_secs(2);
-/// How much is read from a pipe after the group has exited: the most that a pipe can buffer.
+/// How much is read from a pipe after the session has exited: the most that a pipe can buffer.
 const PIPE_BYTES_MAX: usize = 1 << 20;
 
 /// Runs the shell command of a `--handler TYPE=COMMAND` option.
@@ -119,7 +120,7 @@ pub(super) struct ProcessSpec {
     pub(super) dtask_directory: Option<PathBuf>,
 }
 
-/// Passes signals, the output limit and answered writes to the task that supervises a process group.
+/// Passes signals, the output limit and answered writes to the task that supervises a session.
 #[derive(Debug)]
 pub(super) struct ProcessControl {
     signals: mpsc::UnboundedSender<HandlerSignal>,
@@ -129,7 +130,7 @@ pub(super) struct ProcessControl {
 
 /// Copies stdout and stderr of a process to the attempt's log, with masking and flow control.
 struct OutputPump<'a> {
-    /// Set when a pipe is abandoned because a process outside the group holds it open.
+    /// Set when a pipe is abandoned because a process outside the session holds it open.
     is_cut_off: &'a AtomicBool,
     log: &'a AttemptLog,
     mask: &'a SecretMask,
@@ -137,7 +138,7 @@ struct OutputPump<'a> {
     allowed: watch::Receiver<u64>,
     /// The total size of the output that has been logged.
     written: AtomicU64,
-    /// Becomes true when the process group has exited.
+    /// Becomes true when the session has exited.
     over: watch::Receiver<bool>,
     read_bytes: usize,
 }
@@ -167,7 +168,7 @@ impl AttemptControl for ProcessControl {
 }
 
 impl ProcessSpec {
-    /// Starts the process in a new tokio task. Dropping the returned control kills the group.
+    /// Starts the process in a new tokio task. Dropping the returned control kills the session.
     pub(super) fn spawn(
         self,
         flow: Option<(Box<Flow>, FlowControl)>,
@@ -219,7 +220,7 @@ impl ProcessSpec {
                 return HandlerExit::failure(text, true);
             }
         };
-        let (mut group, input_inode) = match self.start() {
+        let (mut session, input_inode) = match self.start() {
             Ok(started) => started,
             Err(error) => return not_started(&self.argv[0], self.cwd.as_deref(), &error),
         };
@@ -227,7 +228,7 @@ impl ProcessSpec {
             events.attached().await;
         }
         events.started().await;
-        let child = group.child();
+        let child = session.child();
         if let Some(flow) = &mut flow {
             flow.started(&self.env, input_inode);
         }
@@ -237,6 +238,7 @@ impl ProcessSpec {
         let mut delays = RequestedDelays::default();
         let mut stderr_tail = StderrTail::default();
         let is_cut_off = AtomicBool::new(false);
+        let (id, mut killed_orphans) = (session.id(), None);
         let (status, killed) = {
             let (exited, over) = watch::channel(false);
             let read_bytes = if self.attached { READ_ATTACHED_BYTES } else { READ_BYTES };
@@ -268,14 +270,16 @@ impl ProcessSpec {
             let mut pipes = std::pin::pin!(async { tokio::join!(out, err, stdin, report) });
             let mut piped = false;
             let ended = {
-                let mut ended = std::pin::pin!(supervise(&mut group, self.grace, &mut requests));
+                let mut ended = std::pin::pin!(supervise(&mut session, self.grace, &mut requests));
                 let mut calls = std::pin::pin!(async {
-                    match flow.as_mut().zip(listener) {
-                        Some((flow, listener)) => {
-                            flow.serve(listener, pump.log, pump.mask, kill).await
+                    if let Some((flow, listener)) = flow.as_mut().zip(listener.as_ref()) {
+                        flow.serve(listener, pump.log, pump.mask).await;
+                        if flow.may_continue_later() {
+                            killed_orphans = leftovers::wait_for_orphans(id, self.grace).await;
                         }
-                        None => std::future::pending().await,
+                        kill();
                     }
+                    std::future::pending::<Infallible>().await
                 });
                 loop {
                     tokio::select! {
@@ -293,6 +297,7 @@ impl ProcessSpec {
                 );
             };
             if let Some(flow) = &mut flow {
+                drop(listener);
                 flow.disconnect();
             }
             exited.send_replace(true);
@@ -301,7 +306,7 @@ impl ProcessSpec {
             }
             ended
         };
-        if let Some(error) = group.launch_error() {
+        if let Some(error) = session.launch_error() {
             return not_started(&self.argv[0], self.cwd.as_deref(), &error);
         }
         let mut ending = match status {
@@ -318,20 +323,28 @@ impl ProcessSpec {
             ending.error = format!("{}: {line}", ending.error).into();
         }
         events.log().write(self.mask.note()).await;
+        if let Some(flow) = flow {
+            ending = flow.finish(ending, delays);
+        }
+        // A run that has diverged stays open, so that a deploy can repair it.
+        let killed =
+            killed.or(killed_orphans).filter(|_| ending.suspension != Some(Suspension::Diverged));
+        if killed.is_some() {
+            // A retry would repeat the finished work, and be cut off in the same way.
+            let HandlerExit { exit_code, output, error, .. } = ending;
+            ending = HandlerExit { exit_code, output, ..HandlerExit::failure(error, false) };
+        }
         let escaped = is_cut_off.into_inner().then(|| leftovers::ESCAPED.to_owned());
         for note in killed.into_iter().chain(escaped) {
             events.log().write(format!("[dtask: {note}]\n").into()).await;
             let separator = if ending.error.is_empty() { "" } else { "; " };
             ending.error = format!("{}{separator}{note}", ending.error).into();
         }
-        match flow {
-            Some(flow) => flow.finish(ending, delays),
-            None => ending,
-        }
+        ending
     }
 
     /// Also returns the inode of the process's end of its input pipe. On macOS, each end has its own.
-    fn start(&self) -> io::Result<(ProcessGroup, Option<u64>)> {
+    fn start(&self) -> io::Result<(ProcessSession, Option<u64>)> {
         let (reader, writer) = (!self.stdin.is_empty()).then(io::pipe).transpose()?.unzip();
         let inode = reader.as_ref().map(rustix::fs::fstat).transpose()?.map(|it| it.st_ino);
         let writer = writer.map(|it| ChildStdin::from_std(OwnedFd::from(it).into())).transpose()?;
@@ -353,16 +366,16 @@ impl ProcessSpec {
         if let Some(cwd) = &self.cwd {
             command.current_dir(cwd);
         }
-        let mut group = ProcessGroup::spawn(&mut command, self.watchdog.clone())?;
-        group.child().stdin = writer;
-        Ok((group, inode))
+        let mut session = ProcessSession::spawn(&mut command, self.watchdog.clone())?;
+        session.child().stdin = writer;
+        Ok((session, inode))
     }
 }
 
-/// Forwards signals to the group until all of it has ended. Returns the command's exit status and a
-/// message if child processes were killed, or `None` if the worker is gone.
+/// Forwards signals to the session until all of it has ended. Returns the command's exit status and
+/// an error if child processes were killed, or `None` if the worker is gone.
 async fn supervise(
-    group: &mut ProcessGroup,
+    session: &mut ProcessSession,
     grace: Grace,
     signals: &mut mpsc::UnboundedReceiver<HandlerSignal>,
 ) -> Option<(io::Result<ExitStatus>, Option<String>)> {
@@ -371,17 +384,17 @@ async fn supervise(
         tokio::select! {
             biased;
             signal = signals.recv() => {
-                group.signal(signal?);
+                session.signal(signal?);
                 received = received.max(signal);
             }
-            exited = group.exited() => match exited {
+            exited = session.exited() => match exited {
                 Ok(()) => break,
                 Err(error) => return Some((Err(error), None)),
             },
         }
     }
-    let killed = leftovers::wait(group, grace, signals, received).await;
-    Some((group.reap().await, killed))
+    let killed = leftovers::wait(session, grace, signals, received).await;
+    Some((session.reap().await, killed))
 }
 
 async fn write_stdin(pipe: Option<ChildStdin>, data: Bytes) {

@@ -1,12 +1,15 @@
-//! Child processes that outlive their command: the worker waits for them, then kills and records them.
+//! Child processes that outlive their command: the worker waits for them, then kills them and
+//! fails the attempt.
 
 use std::path::Path;
 use std::time::Duration;
 
 use dtask_core::worker::HandlerSignal;
+use rustix::process::{Pid, Signal, kill_process};
 
-use super::processes::{TestAttempt, wait_for_exit, wait_for_file};
+use super::processes::{TestAttempt, is_alive, wait_for_exit, wait_for_file};
 use super::*;
+use crate::runner::RERUN_REQUESTED;
 use crate::{Grace, Handlers};
 
 /// Longer than a test waits for an event, so a test fails if this period has to pass.
@@ -28,6 +31,8 @@ async fn child_processes_finish_and_their_output_is_captured() {
         ("seq 3 | tee >(after_exit; cat > file) > /dev/null", ""),
         ("exec > >(after_exit; tee file) 2>&1; seq 3", "1\n2\n3\n"),
         ("(after_exit; seq 3 > file) > /dev/null 2>&1 &", ""),
+        ("timeout 60 sh -c 'sleep 0.2; seq 3 > file' > /dev/null 2>&1 &", ""),
+        ("set -m; (after_exit; seq 3 > file) > /dev/null 2>&1 &", ""),
         ("(after_exit; ( (sleep 0.1; seq 3 > file; echo late >&2) & ) & ) &", "late\n"),
     ] {
         let directory = tempfile::tempdir().expect("a directory");
@@ -39,24 +44,28 @@ async fn child_processes_finish_and_their_output_is_captured() {
 }
 
 #[tokio::test]
-async fn child_that_outlives_the_grace_period_is_killed_and_recorded() {
+async fn child_that_outlives_the_grace_period_fails_the_attempt_permanently() {
     let short = Duration::from_millis(50);
-    for (trap, kill_grace, exit_code, prefix, signal) in [
-        ("", FOREVER, 0, "", "SIGTERM"),
-        ("trap '' TERM;", short, 0, "", "SIGKILL"),
-        ("", FOREVER, 3, "exit code 3; ", "SIGTERM"),
+    let rerun = r#"echo '{"again_after":"1s"}' >> $DTASK_TASK_REPORT;"#;
+    for (setup, kill_grace, exit_code, prefix) in [
+        ("", FOREVER, 0, String::new()),
+        ("set -m;", FOREVER, 0, String::new()),
+        ("trap '' TERM;", short, 0, String::new()),
+        ("set -m; trap '' TERM;", short, 0, String::new()),
+        ("", FOREVER, 3, "exit code 3; ".to_owned()),
+        (rerun, FOREVER, 75, format!("{RERUN_REQUESTED}; ")),
     ] {
         let directory = tempfile::tempdir().expect("a directory");
         let script = format!(
-            "{trap} sleep 300 & echo $! > pid; until grep -q sleep /proc/$!/comm; do :; done
+            "{setup} sleep 300 & echo $! > pid; until grep -q sleep /proc/$!/comm; do :; done
              exit {exit_code}"
         );
         let (ending, log) = begin(short, kill_grace, directory.path(), &script).end().await;
-        let note = format!(
-            "killed 1 child process (sleep) with {signal}: still running 50ms after the command \
-             exited (--child-grace), so output may be incomplete"
-        );
-        assert_eq!((ending.succeeded, ending.exit_code), (exit_code == 0, Some(exit_code)));
+        let note = "killed 1 child process (sleep) still running 50ms after the command exited \
+                    (--child-grace); use `wait` to let background work finish, and `kill` an idle \
+                    helper or start it with `setsid`";
+        assert_eq!((ending.succeeded, ending.retryable, ending.again_after), (false, false, None));
+        assert_eq!(ending.exit_code, Some(exit_code));
         assert_eq!(&*ending.error, format!("{prefix}{note}"));
         assert_eq!(log, format!("[dtask: {note}]\n"));
         wait_for_exit(&wait_for_file(&directory.path().join("pid")).await).await;
@@ -93,17 +102,63 @@ async fn child_of_a_stopped_command_may_clean_up_until_sigkill() {
 }
 
 #[tokio::test]
-async fn zombie_in_the_group_is_not_waited_for() {
-    use std::os::unix::process::CommandExt as _;
+async fn stop_reaches_every_process_group_of_the_session() {
+    let work = "echo $$ > pid; echo ready; while :; do sleep 1; done";
+    for script in [
+        "timeout 300 sh work; echo continued",
+        "timeout 300 sh -c 'timeout 300 sh work; :'; echo continued",
+        "set -m; sh work | cat; echo continued",
+        "(set -m; sh work &); sleep 300",
+    ] {
+        for (trap, signals) in [
+            ("", &[HandlerSignal::Term][..]),
+            ("", &[HandlerSignal::Kill]),
+            ("trap '' TERM;", &[HandlerSignal::Term, HandlerSignal::Kill]),
+        ] {
+            let directory = tempfile::tempdir().expect("a directory");
+            std::fs::write(directory.path().join("work"), [trap, work].concat()).expect("a file");
+            let mut attempt = begin(FOREVER, FOREVER, directory.path(), script);
+            attempt.logged("ready").await;
+            signals.iter().for_each(|signal| attempt.signal(*signal));
+            let (ending, log) = attempt.end().await;
+            assert!(!ending.succeeded && !log.contains("continued"), "{script}: {log}");
+            wait_for_exit(&wait_for_file(&directory.path().join("pid")).await).await;
+        }
+    }
+}
 
+#[tokio::test]
+async fn sigkill_reaches_groups_that_start_while_it_is_sent() {
     let directory = tempfile::tempdir().expect("a directory");
-    let script = "echo $$ > pid; until [ -e go ]; do sleep 0.01; done";
-    let attempt = begin(FOREVER, FOREVER, directory.path(), script);
-    let group = wait_for_file(&directory.path().join("pid")).await.trim().parse().expect("a pid");
-    // This process is its parent, and reaps it only after the attempt has ended.
-    let mut zombie = std::process::Command::new("true").process_group(group).spawn().expect("true");
-    std::fs::write(directory.path().join("go"), "").expect("a writable directory");
-    let (ending, _) = attempt.end().await;
+    let script = "set -m; (set -m; for n in {1..200}; do
+        sleep 60 & echo $! >> pids; [ $n = 5 ] && echo ready; done; wait) & wait";
+    let mut attempt = begin(FOREVER, FOREVER, directory.path(), script);
+    attempt.logged("ready").await;
+    attempt.signal(HandlerSignal::Kill);
+    // A survivor would keep the output open, which the error would report.
+    assert_eq!(&*attempt.end().await.0.error, "killed by signal 9");
+    for pid in wait_for_file(&directory.path().join("pids")).await.lines() {
+        wait_for_exit(pid).await;
+    }
+}
+
+#[tokio::test]
+async fn helper_that_the_script_kills_does_not_fail_the_attempt() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let script = "sleep 300 & until grep -q sleep /proc/$!/comm; do :; done; kill $!";
+    let (ending, _) = begin(FOREVER, FOREVER, directory.path(), script).end().await;
     assert_eq!((ending.succeeded, &*ending.error), (true, ""));
-    assert!(zombie.wait().expect("it was not reaped").success());
+}
+
+#[tokio::test]
+async fn daemon_and_zombie_are_neither_waited_for_nor_killed() {
+    let directory = tempfile::tempdir().expect("a directory");
+    // The daemon never reaps its child, which stays in the command's session.
+    let script = "(sleep 0.2 & exec setsid sleep 60) > /dev/null 2>&1 & echo $! > pid";
+    let (ending, _) = begin(FOREVER, FOREVER, directory.path(), script).end().await;
+    assert_eq!((ending.succeeded, &*ending.error), (true, ""));
+    let daemon = wait_for_file(&directory.path().join("pid")).await;
+    assert!(is_alive(&daemon));
+    let daemon = Pid::from_raw(daemon.trim().parse().expect("a pid")).expect("not zero");
+    kill_process(daemon, Signal::KILL).expect("it runs");
 }

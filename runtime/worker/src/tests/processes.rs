@@ -99,7 +99,7 @@ fn text(output: &Bytes) -> &str {
     std::str::from_utf8(output).expect("text")
 }
 
-fn is_alive(pid: &str) -> bool {
+pub(super) fn is_alive(pid: &str) -> bool {
     // A zombie that init has not reaped yet does not run.
     std::fs::read_to_string(format!("/proc/{}/stat", pid.trim()))
         .is_ok_and(|stat| !stat.contains(") Z "))
@@ -306,7 +306,7 @@ async fn a_child_that_ignores_term_is_killed_with_its_children() {
 }
 
 #[tokio::test]
-async fn a_process_that_left_the_group_with_the_pipe_does_not_hang_the_attempt() {
+async fn daemon_that_keeps_the_pipe_does_not_hang_or_fail_the_attempt() {
     let folder = tempfile::tempdir().expect("a directory");
     let pid = folder.path().join("pid");
     let shell =
@@ -314,7 +314,7 @@ async fn a_process_that_left_the_group_with_the_pipe_does_not_hang_the_attempt()
     let begin = Instant::now();
     let (ending, _) = TestAttempt::exec(script(&shell)).end().await;
     assert!(
-        ending.succeeded && ending.error.contains("left the command's process group"),
+        ending.succeeded && ending.error.contains("redirect the daemon's output"),
         "{ending:?}"
     );
     assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
@@ -335,10 +335,11 @@ async fn escaped_process_that_keeps_printing_does_not_hang_the_attempt() {
 }
 
 #[tokio::test]
-async fn dropping_the_control_kills_the_group() {
+async fn dropping_the_control_kills_the_session() {
     let folder = tempfile::tempdir().expect("a directory");
     let pid = folder.path().join("pid");
-    let shell = format!("sleep 300 & echo $! > {}; echo ready; wait", pid.display());
+    let shell =
+        format!("timeout 300 sh -c 'echo $$ > {}; echo ready; sleep 300'; :", pid.display());
     let mut attempt = TestAttempt::exec(script(&shell));
     attempt.logged("ready").await;
     drop(attempt);

@@ -12,7 +12,6 @@ mod socket;
 pub mod wire;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -137,17 +136,16 @@ impl Flow {
         self.inputs.started(env, stdin);
     }
 
-    /// Answers calls until one halts the attempt, and then calls `kill`. The connections stay open,
-    /// so that no caller returns to its script before the signal arrives.
+    /// Answers calls until one halts the attempt, after which the script must be killed. The
+    /// connections stay open, so that no caller returns to its script before the signal arrives.
     pub(super) async fn serve(
         &mut self,
-        listener: UnixListener,
+        listener: &UnixListener,
         log: &AttemptLog,
         mask: &SecretMask,
-        kill: impl FnOnce(),
-    ) -> Infallible {
+    ) {
         let halt = loop {
-            if let Err(halt) = self.serve_one(&listener, log, mask).await {
+            if let Err(halt) = self.serve_one(listener, log, mask).await {
                 break halt;
             }
         };
@@ -159,11 +157,20 @@ impl Flow {
         } else {
             self.halt = Some(halt);
         }
-        kill();
-        std::future::pending().await
     }
 
-    /// Closes the connections after the process group has ended, which ends any escaped caller.
+    /// Whether the script is blocked in a call, and a later attempt may continue after its steps.
+    pub(super) fn may_continue_later(&self) -> bool {
+        match &self.halt {
+            Some(Halt::Exit(exit)) => {
+                matches!(exit.suspension, Some(Suspension::Awaits(_))) || exit.again_after.is_some()
+            }
+            Some(Halt::StepFailed { .. }) => true,
+            Some(Halt::CallerKilled) | None => false,
+        }
+    }
+
+    /// Closes the connections after the session has ended, which ends any escaped caller.
     pub(super) fn disconnect(&mut self) {
         self.callers.extend(self.connected.take());
         self.callers.extend(self.refused.drain(..).map(|(caller, _)| caller));

@@ -17,11 +17,11 @@ pub(super) const FRAME_BYTES: usize = 16;
 /// A message to the watchdog, or from a launcher to the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WatchdogFrame {
-    /// Sets the time on the monotonic clock at which to kill all groups.
+    /// Sets the time on the monotonic clock at which to kill all sessions.
     Deadline(Instant),
-    /// Registers a process group, which must not outlive the deadline.
+    /// Registers a session, which must not outlive the deadline.
     Watch(Pid),
-    /// Unregisters a process group that has exited.
+    /// Unregisters a session that has exited.
     Forget(Pid),
     /// The worker has drained, so its exit need not be reported.
     Drained,

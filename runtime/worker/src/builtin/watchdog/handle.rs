@@ -22,7 +22,7 @@ use crate::builtin::attempt_dir::random_stem;
 /// watchdog that is this far behind counts as dead.
 const UNSENT_MAX: usize = 1_024;
 
-/// The handle of a watchdog process. Dropping it makes the watchdog kill all groups and exit.
+/// The handle of a watchdog process. Dropping it makes the watchdog kill all sessions and exit.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     program: PathBuf,
@@ -43,9 +43,9 @@ struct WatchdogState {
     /// Frames that did not fit into the pipe, because the watchdog is frozen.
     unsent: VecDeque<WatchdogFrame>,
     until: Instant,
-    groups: HashSet<Pid>,
+    sessions: HashSet<Pid>,
     failures: PipeReader,
-    /// Launch failures that were read from the pipe and not yet collected by their groups.
+    /// Launch failures that were read from the pipe and not yet collected by their sessions.
     failed: Vec<(Pid, io::Error)>,
 }
 
@@ -63,7 +63,7 @@ impl Watchdog {
             dead_pipes: Vec::new(),
             unsent: VecDeque::new(),
             until: Instant::default(),
-            groups: HashSet::new(),
+            sessions: HashSet::new(),
             failures: read,
             failed: Vec::new(),
         };
@@ -75,7 +75,7 @@ impl Watchdog {
         &self.stem
     }
 
-    /// Sets the time at which the watchdog kills all groups.
+    /// Sets the time at which the watchdog kills all sessions.
     pub(crate) fn set_deadline(&self, until: Instant) {
         let mut state = self.state();
         state.until = until;
@@ -99,21 +99,21 @@ impl Watchdog {
         command
     }
 
-    /// Records a launcher's group, so that a replacement watchdog can be told about it.
-    pub(crate) fn started(&self, group: Pid) {
-        self.state().groups.insert(group);
+    /// Records a launcher's session, so that a replacement watchdog can be told about it.
+    pub(crate) fn started(&self, session: Pid) {
+        self.state().sessions.insert(session);
     }
 
-    /// Unregisters a group. Call it before reaping the first process, which frees its id for reuse.
-    pub(crate) fn forget(&self, group: Pid) {
+    /// Unregisters a session. Call it before reaping the first process, which frees its id.
+    pub(crate) fn forget(&self, session: Pid) {
         let mut state = self.state();
-        if state.groups.remove(&group) {
-            self.send_frame(&mut state, WatchdogFrame::Forget(group));
+        if state.sessions.remove(&session) {
+            self.send_frame(&mut state, WatchdogFrame::Forget(session));
         }
     }
 
     /// Returns the error of a launcher that has exited without executing its command.
-    pub(crate) fn launch_error(&self, group: Pid) -> Option<io::Error> {
+    pub(crate) fn launch_error(&self, session: Pid) -> Option<io::Error> {
         let mut state = self.state();
         let mut bytes = [0; FRAME_BYTES];
         while let Ok(FRAME_BYTES) = state.failures.read(&mut bytes) {
@@ -121,7 +121,7 @@ impl Watchdog {
                 state.failed.push((pid, io::Error::from_raw_os_error(errno)));
             }
         }
-        let position = state.failed.iter().position(|(pid, _)| *pid == group)?;
+        let position = state.failed.iter().position(|(pid, _)| *pid == session)?;
         Some(state.failed.swap_remove(position).1)
     }
 
@@ -130,7 +130,7 @@ impl Watchdog {
     }
 
     /// Sends a frame after those that are waiting. A dead watchdog is replaced, and the new one is
-    /// sent the deadline and all groups.
+    /// sent the deadline and all sessions.
     fn send_frame(&self, state: &mut WatchdogState, frame: WatchdogFrame) {
         state.unsent.push_back(frame);
         if let Err(error) = state.flush() {
@@ -144,9 +144,9 @@ impl Watchdog {
                     state.dead_pipes.push(dead);
                     state.unsent.clear();
                     state.unsent.push_back(WatchdogFrame::Deadline(state.until));
-                    state
-                        .unsent
-                        .extend(state.groups.iter().map(|&group| WatchdogFrame::Watch(group)));
+                    state.unsent.extend(
+                        state.sessions.iter().map(|&session| WatchdogFrame::Watch(session)),
+                    );
                     let _next_time = state.flush();
                 }
                 Err(error) => warn!(

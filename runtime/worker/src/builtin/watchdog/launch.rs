@@ -1,12 +1,12 @@
-//! The launcher: the first process of a command, which registers with the watchdog and then
-//! executes the command. If it cannot register, the command does not run.
+//! The launcher: the first process of a command, which starts a session, registers it with the
+//! watchdog and then executes the command. If it cannot register, the command does not run.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-use dtask_client::platform::open_shared_pipe;
+use dtask_client::platform::{members, open_shared_pipe};
 use rustix::process::{getpid, getppid};
 
 use super::frame::WatchdogFrame;
@@ -32,7 +32,7 @@ pub(super) fn run(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let failures = unsafe { open_shared_pipe(&failures) };
     let mut command = Command::new(program);
     memory::limit(command.args(words), limits.next().flatten());
-    let error = match register(&worker, &watchdog) {
+    let error = match members::start_session().and_then(|()| register(&worker, &watchdog)) {
         Ok(()) => command.exec(),
         Err(error) => error,
     };

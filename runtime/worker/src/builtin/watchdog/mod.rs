@@ -1,9 +1,9 @@
 //! The watchdog: a separate process that kills a worker's commands if the worker is dead, or frozen
 //! beyond its lease (P7.4). It runs the worker's binary again, in its own session.
 //!
-//! A pipe tells it one deadline and every process group. Each command starts as that binary too
+//! A pipe tells it one deadline and every session. Each command starts as that binary too
 //! (`launch`) and registers itself before `exec`, so none runs unwatched. When the pipe closes, the
-//! watchdog kills all groups, waits for them to exit and reports the worker's death to the leader.
+//! watchdog kills all sessions, waits for them to exit and reports the worker's death.
 
 mod frame;
 mod handle;

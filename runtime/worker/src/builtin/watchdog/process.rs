@@ -11,8 +11,7 @@ use dtask_client::clock::{Clock as _, SystemClock};
 use dtask_client::credentials::access::AccessFile;
 use dtask_client::platform::{self, members};
 use dtask_core::time::Instant;
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getppid, kill_process_group, setsid, test_kill_process_group};
+use rustix::process::{Pid, Signal, getppid, setsid};
 use tokio::net::unix::pipe::Receiver;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -21,7 +20,7 @@ use super::reporter::FailureReporter;
 use crate::builtin::attempt_dir;
 use crate::{Handlers, WorkConfig, host};
 
-/// The longest sleep while a group runs. Unlike the lease clock, timers stop during a suspend.
+/// The longest sleep while a session runs. Unlike the lease clock, timers stop during a suspend.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
 /// How long killed processes may take to exit. One that is blocked on a disk or a network file
 /// system exits only when that responds.
@@ -59,9 +58,9 @@ async fn watch() -> io::Result<()> {
     let _ignored: Vec<_> = kinds.into_iter().map(signal).collect::<io::Result<_>>()?;
     let pipe = Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
     rustix::io::write(io::stdout(), b"!")?;
-    let mut watched = WatchedGroups::default();
+    let mut watched = WatchedSessions::default();
     loop {
-        // Frames are read before the deadline is checked, so that a finished group is not killed.
+        // Frames are read before the deadline is checked, so that a finished session is not killed.
         let gone = watched.read_frames(&pipe)?;
         if gone {
             return watched.on_worker_exit(worker).await;
@@ -73,23 +72,23 @@ async fn watch() -> io::Result<()> {
         tokio::select! {
             biased;
             readable = pipe.readable() => readable?,
-            () = tokio::time::sleep(left), if !watched.groups.is_empty() => {}
+            () = tokio::time::sleep(left), if !watched.sessions.is_empty() => {}
         }
     }
 }
 
-/// The deadline, and the process groups to kill when it passes.
+/// The deadline, and the sessions to kill when it passes.
 #[derive(Debug, Default)]
-struct WatchedGroups {
+struct WatchedSessions {
     until: Instant,
-    groups: HashSet<Pid>,
-    /// The groups that were killed and may not have exited yet.
+    sessions: HashSet<Pid>,
+    /// The sessions that were killed and may not have exited yet.
     killed: Vec<Pid>,
     /// The worker has drained, and left no attempt behind.
     has_drained: bool,
 }
 
-impl WatchedGroups {
+impl WatchedSessions {
     /// Applies the frames in the pipe. Returns true if it is closed, because the worker is gone.
     fn read_frames(&mut self, pipe: &Receiver) -> io::Result<bool> {
         let mut buffer = [0; 64 * FRAME_BYTES];
@@ -114,20 +113,18 @@ impl WatchedGroups {
     fn apply(&mut self, frame: WatchdogFrame) {
         match frame {
             WatchdogFrame::Deadline(at) => self.until = at,
-            WatchdogFrame::Watch(group) => drop(self.groups.insert(group)),
-            WatchdogFrame::Forget(group) => drop(self.groups.remove(&group)),
+            WatchdogFrame::Watch(session) => drop(self.sessions.insert(session)),
+            WatchdogFrame::Forget(session) => drop(self.sessions.remove(&session)),
             WatchdogFrame::Drained => self.has_drained = true,
             WatchdogFrame::Failed(..) => {}
         }
     }
 
-    /// Kills all groups, because their leases may now pass to another worker (S11).
+    /// Kills all sessions, because their leases may now pass to another worker (S11).
     fn kill(&mut self) {
-        for group in std::mem::take(&mut self.groups) {
-            // The error ESRCH means that the whole group has exited.
-            let _ = kill_process_group(group, Signal::KILL);
-            self.killed.push(group);
-        }
+        let sessions = Vec::from_iter(self.sessions.drain());
+        members::signal(&sessions, Signal::KILL);
+        self.killed.extend(sessions);
     }
 
     /// Cleans up after the pipe has closed, and reports the worker's death once it and all of its
@@ -143,7 +140,9 @@ impl WatchedGroups {
         let deadline = tokio::time::Instant::now() + EXIT_TIMEOUT;
         // The next attempt may start as soon as the report arrives (S11), and a signal does not
         // kill at once. The worker has exited when this process has a new parent.
-        while getppid() == worker || self.killed.iter().any(|group| is_running(*group)) {
+        while getppid() == worker
+            || !members::running(&self.killed, None).is_ok_and(|found| found.is_empty())
+        {
             if tokio::time::Instant::now() >= deadline {
                 return Ok(());
             }
@@ -152,14 +151,6 @@ impl WatchedGroups {
         report_death(reporter).await;
         Ok(())
     }
-}
-
-/// Whether any process of a group is running, not counting zombies.
-fn is_running(group: Pid) -> bool {
-    if test_kill_process_group(group) == Err(Errno::SRCH) {
-        return false;
-    }
-    !members::running(group, None).is_ok_and(|found| found.is_empty())
 }
 
 /// Reports the worker's death, if a leader is found within 10 seconds.

@@ -1,23 +1,24 @@
-//! The process group of a command, from the start of its first process until all of it has exited.
+//! The session (`setsid`) of a command, from the start of its first process until all of it has
+//! exited.
 //!
 //! The first process's exit is seen before it is reaped. Until then its id, which is also the
-//! group's, cannot be reused, so a signal never reaches an unrelated process.
+//! session's, cannot be reused, so an unrelated session is never signalled.
 
 use std::io;
 use std::process::ExitStatus;
 use std::sync::Arc;
 
 use dtask_client::platform::ExitWatch;
-use dtask_client::platform::members::{self, GroupMember};
+use dtask_client::platform::members::{self, Member};
 use dtask_core::worker::HandlerSignal;
-use rustix::process::{self, Pid};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::{Child, Command};
 
 use super::watchdog::Watchdog;
 
-/// A running process group. Dropping it kills all of its processes.
+/// A running session. Dropping it kills all of its processes.
 #[derive(Debug)]
-pub(super) struct ProcessGroup {
+pub(super) struct ProcessSession {
     child: Child,
     pid: Pid,
     exit: ExitWatch,
@@ -26,13 +27,21 @@ pub(super) struct ProcessGroup {
     watchdog: Option<Arc<Watchdog>>,
 }
 
-impl ProcessGroup {
-    /// Starts a command in a new group. With a watchdog, it must come from [`Watchdog::launcher`].
+impl ProcessSession {
+    /// Starts a command in a new session. With a watchdog, it must be a [`Watchdog::launcher`].
     pub(super) fn spawn(
         command: &mut Command,
         watchdog: Option<Arc<Watchdog>>,
     ) -> io::Result<Self> {
-        let child = command.process_group(0).kill_on_drop(true).spawn()?;
+        if watchdog.is_none() {
+            // SAFETY: the hook is async-signal-safe.
+            unsafe { command.pre_exec(members::start_session) };
+        } else if members::can_rejoin_group() {
+            // The launcher starts the session, because a hook needs `fork`, which is slow in a
+            // large process. While it loads, its own group keeps the worker's Ctrl-C from it.
+            command.process_group(0);
+        }
+        let child = command.kill_on_drop(true).spawn()?;
         let pid = child
             .id()
             .and_then(|id| Pid::from_raw(id.cast_signed()))
@@ -44,7 +53,7 @@ impl ProcessGroup {
             Ok(exit) => Ok(Self { child, pid, exit, is_reaped: false, watchdog }),
             Err(error) => {
                 // The process has not been reaped, so its id is still valid.
-                let _ = process::kill_process_group(pid, process::Signal::KILL);
+                members::signal_child(pid, Signal::KILL);
                 if let Some(watchdog) = &watchdog {
                     watchdog.forget(pid);
                 }
@@ -59,12 +68,11 @@ impl ProcessGroup {
 
     pub(super) fn signal(&self, signal: HandlerSignal) {
         let signal = match signal {
-            HandlerSignal::Term => process::Signal::TERM,
-            HandlerSignal::Kill => process::Signal::KILL,
+            HandlerSignal::Term => Signal::TERM,
+            HandlerSignal::Kill => Signal::KILL,
         };
         if !self.is_reaped {
-            // The error ESRCH means that all processes have exited.
-            let _ = process::kill_process_group(self.pid, signal);
+            members::signal_child(self.pid, signal);
         }
     }
 
@@ -77,25 +85,26 @@ impl ProcessGroup {
         self.pid
     }
 
-    /// After [`ProcessGroup::exited`]: the processes of the group that are still running.
-    pub(super) fn leftovers(&self) -> io::Result<Vec<GroupMember>> {
-        members::running(self.pid, Some(self.pid))
+    /// After [`ProcessSession::exited`]: the processes of the session that are still running.
+    pub(super) fn leftovers(&self) -> io::Result<Vec<Member>> {
+        members::running(&[self.pid], Some(self.pid))
     }
 
-    /// After [`ProcessGroup::exited`]: kills what is left of the group and reaps the first process.
+    /// Reaps the first process, once the session is empty or has had SIGKILL.
     pub(super) async fn reap(&mut self) -> io::Result<ExitStatus> {
-        self.kill();
+        // A listing can miss processes that fork and exit constantly.
+        let _usually_empty = kill_process_group(self.pid, Signal::KILL);
+        self.forget();
         self.is_reaped = true;
         self.child.wait().await
     }
 
-    /// After [`ProcessGroup::reap`]: the error, if the launcher could not execute the command.
+    /// After [`ProcessSession::reap`]: the error, if the launcher could not execute the command.
     pub(super) fn launch_error(&self) -> Option<io::Error> {
         self.watchdog.as_ref()?.launch_error(self.pid)
     }
 
-    fn kill(&self) {
-        self.signal(HandlerSignal::Kill);
+    fn forget(&self) {
         if let Some(watchdog) = &self.watchdog
             && !self.is_reaped
         {
@@ -104,8 +113,9 @@ impl ProcessGroup {
     }
 }
 
-impl Drop for ProcessGroup {
+impl Drop for ProcessSession {
     fn drop(&mut self) {
-        self.kill();
+        self.signal(HandlerSignal::Kill);
+        self.forget();
     }
 }
