@@ -1,5 +1,5 @@
-//! Inspects a shell command line to derive a name, and to detect whether it leaves processes
-//! running. This is a heuristic for ids and notes. The command itself is always copied unchanged.
+//! Inspects a shell command line to derive a name. This is a heuristic for ids. The command itself
+//! is always copied unchanged.
 
 use std::mem::take;
 
@@ -18,30 +18,16 @@ const COMMON_PROGRAMS: &str = "aws cat certbot chmod chown cp curl date df docke
     restic rm rsync run-parts scp service ssh su systemctl tar touch wget yarn";
 /// Programs that are also common user names.
 const ALSO_USERS: &str = "git mail mysql node";
-/// Programs that detach a process from the command.
-const DETACHERS: &str = "daemonize disown nohup setsid start-stop-daemon";
 /// How many levels of `sh -c '…'` are inspected.
 const DEPTH_MAX: usize = 3;
-
-pub(super) const BACKGROUND_NOTE: &str = "the command may leave work running in the background (`&`, \
-    `nohup` or similar). After the command exits, the worker waits for leftover child processes \
-    (`dtask work --child-grace`, 10s by default), then kills them and records that in the attempt. \
-    Run the work in the foreground, or end the command with `wait`";
 
 fn is_in(list: &str, word: &str) -> bool {
     list.split(' ').any(|item| item == word)
 }
 
-/// A simple command without its redirections.
-#[derive(Debug, Default)]
-struct Command {
-    words: Vec<String>,
-    in_background: bool,
-}
-
 #[derive(Default)]
 struct Splitter {
-    commands: Vec<Command>,
+    commands: Vec<Vec<String>>,
     words: Vec<String>,
     word: String,
     /// The next word is the target of a redirection.
@@ -56,16 +42,15 @@ impl Splitter {
         }
     }
 
-    fn end_command(&mut self, in_background: bool) {
+    fn end_command(&mut self) {
         self.end_word();
         self.redirects = false;
-        self.commands.push(Command { words: take(&mut self.words), in_background });
+        self.commands.push(take(&mut self.words));
     }
 }
 
-/// Splits a command line into simple commands. In bash `&>` is a redirection, but a POSIX shell such
-/// as dash reads it as `&` followed by `>`.
-fn split(line: &str, is_posix: bool) -> Vec<Command> {
+/// Splits a command line into the words of its simple commands, without redirections.
+fn split(line: &str) -> Vec<Vec<String>> {
     let mut splitter = Splitter::default();
     let mut chars = line.chars().peekable();
     while let Some(c) = chars.next() {
@@ -88,8 +73,6 @@ fn split(line: &str, is_posix: bool) -> Vec<Command> {
                 }
             }
             '#' if splitter.word.is_empty() => while chars.next_if(|c| *c != '\n').is_some() {},
-            // The shell does not wait for a process substitution.
-            '>' if chars.peek() == Some(&'(') => splitter.end_command(true),
             '<' | '>' => {
                 if splitter.word.bytes().all(|byte| byte.is_ascii_digit()) {
                     splitter.word.clear();
@@ -98,18 +81,13 @@ fn split(line: &str, is_posix: bool) -> Vec<Command> {
                 chars.next_if(|c| matches!(c, '&' | '|'));
                 splitter.redirects = true;
             }
-            '&' if !is_posix && chars.peek() == Some(&'>') => splitter.end_word(),
-            '&' => splitter.end_command(chars.next_if_eq(&'&').is_none()),
-            '|' => {
-                chars.next_if_eq(&'&');
-                splitter.end_command(false);
-            }
-            ';' | '(' | ')' | '\n' => splitter.end_command(false),
+            '&' if chars.peek() == Some(&'>') => splitter.end_word(),
+            '&' | '|' | ';' | '(' | ')' | '\n' => splitter.end_command(),
             c if c.is_whitespace() => splitter.end_word(),
             c => splitter.word.push(c),
         }
     }
-    splitter.end_command(false);
+    splitter.end_command();
     splitter.commands
 }
 
@@ -142,28 +120,6 @@ fn inner_script(words: &[String]) -> Option<&str> {
     words[start..].windows(2).find(|pair| is_option(&pair[0])).map(|pair| pair[1].as_str())
 }
 
-/// Whether the program with these arguments may leave processes running after it exits.
-pub(super) fn leaves_background_work(argv: &[String]) -> bool {
-    detaches(argv, 0)
-}
-
-fn detaches(words: &[String], depth: usize) -> bool {
-    let runs = |list: &str| words.iter().any(|word| is_in(list, program(word)));
-    let has_detach_option = || words.iter().any(|word| word.starts_with("-d"));
-    if runs(DETACHERS) || runs("screen tmux") && has_detach_option() {
-        return true;
-    }
-    let Some(script) = inner_script(words).filter(|_| depth < DEPTH_MAX) else { return false };
-    let mut running = false;
-    for command in split(script, !runs("bash zsh")) {
-        if command.words == ["wait"] {
-            running = false;
-        }
-        running |= command.in_background || detaches(&command.words, depth + 1);
-    }
-    running
-}
-
 /// A short name for what a command line does, such as `backup` or `purge_accounts`.
 pub(super) fn describe(line: &str) -> String {
     describe_script(line, 0).unwrap_or_else(|| "task".to_owned())
@@ -180,9 +136,9 @@ pub(super) fn is_fully_named(line: &str, name: &str) -> bool {
 
 /// The last word of the only real command of a script.
 fn last_argument(script: &str, depth: usize) -> Option<String> {
-    let mut commands = split(script, false);
-    commands.retain(|command| describe_command(&command.words, depth).is_some());
-    let [Command { words, .. }] = &commands[..] else { return None };
+    let mut commands = split(script);
+    commands.retain(|words| describe_command(words, depth).is_some());
+    let [words] = &commands[..] else { return None };
     match inner_script(words).filter(|_| depth < DEPTH_MAX) {
         Some(script) => last_argument(script, depth + 1),
         None => words.last().cloned(),
@@ -190,7 +146,7 @@ fn last_argument(script: &str, depth: usize) -> Option<String> {
 }
 
 fn describe_script(script: &str, depth: usize) -> Option<String> {
-    split(script, false).iter().find_map(|command| describe_command(&command.words, depth))
+    split(script).iter().find_map(|words| describe_command(words, depth))
 }
 
 fn describe_command(words: &[String], depth: usize) -> Option<String> {
@@ -250,26 +206,6 @@ mod tests {
             ("{ :; }", "task"),
         ] {
             assert_eq!(describe(command), name, "{command}");
-        }
-    }
-
-    #[test]
-    fn background_work_is_detected() {
-        for (shell, command, expected) in [
-            ("sh", "(sleep 2; touch sent) > /dev/null 2>&1 &", true),
-            ("sh", "a & b", true),
-            ("sh", "nohup ./serve", true),
-            ("sh", "screen -dmS job ./job", true),
-            ("sh", "su app -c './job &'", true),
-            ("sh", "./job &> /dev/null", true),
-            ("bash", "./job &> /dev/null", false),
-            ("bash", "seq 9 | tee >(gzip > a.gz)", true),
-            ("sh", "a & b & wait", false),
-            ("sh", "a && b >&2 2>&1 || c # d &", false),
-            ("sh", r"curl 'http://host/?a&b' c\&d $((1 & 2))", false),
-        ] {
-            let argv = [shell, "-c", command].map(str::to_owned);
-            assert_eq!(leaves_background_work(&argv), expected, "{shell}: {command}");
         }
     }
 }

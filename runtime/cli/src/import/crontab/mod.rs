@@ -26,8 +26,8 @@ Written by `dtask import crontab`. These fields keep cron's behavior; remove one
 
 const WORKER_NOTE: &str = "unlike under cron, a command runs on any one worker (`dtask work \
     --allow-exec`), as the worker's user, in its directory and with its PATH, HOME, LOGNAME and \
-    USER. It is stopped after 24h unless you set `timeout`, and processes that it leaves running \
-    are killed after `--child-grace`. Its output is stored (`dtask task logs ID`), not mailed";
+    USER. It is stopped after 24h unless you set `timeout`, and fails if its background work \
+    outlasts `--child-grace`. Its output is stored (`dtask task logs ID`), not mailed";
 
 const IDS_NOTE: &str = "an id is derived from the command, so give each crontab its own \
     `--prefix` if you import several. An id can differ from that of an earlier import: pass the \
@@ -181,15 +181,12 @@ fn convert(
 
     let shell = variable("SHELL").unwrap_or("/bin/sh");
     let argv = [shell, "-c", &command.text].map(str::to_owned);
-    if shell::leaves_background_work(&argv) {
-        notes.push(shell::BACKGROUND_NOTE.to_owned());
-        if command.text.contains("&>") && shell == "/bin/sh" {
-            notes.push(
-                "where /bin/sh is dash, `&>` starts the command in the background; write `> FILE \
-                 2>&1` instead"
-                    .to_owned(),
-            );
-        }
+    if command.text.contains("&>") && shell == "/bin/sh" {
+        notes.push(
+            "where /bin/sh is dash, `&>` starts the command in the background; write `> FILE 2>&1` \
+             instead"
+                .to_owned(),
+        );
     }
     let mut env = variables.clone();
     env.retain(|name, _| {

@@ -145,10 +145,9 @@ fn encodings_and_line_endings_do_not_change_the_result() {
 }
 
 #[test]
-fn background_work_is_noted() {
-    let imported =
-        run("0 4 * * * (sleep 2; touch sent) > /dev/null 2>&1 &\n0 5 * * * ./a && ./b\n");
-    imported.assert_reports(&[&format!("note: {}: the command may leave work", imported.ids()[0])]);
+fn redirection_that_dash_runs_in_the_background_is_noted() {
+    let imported = run("0 4 * * * ./a &> /dev/null\n0 5 * * * ./b > /dev/null 2>&1 &\n");
+    imported.assert_reports(&[&format!("note: {}: where /bin/sh is dash", imported.ids()[0])]);
 }
 
 #[test]

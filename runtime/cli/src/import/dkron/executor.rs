@@ -8,7 +8,7 @@ use dtask_proto::v1;
 use serde_json::{Map, Value, json};
 
 use crate::import::fields::Fields;
-use crate::import::{schedule, shell};
+use crate::import::schedule;
 
 /// The default timeout of Dkron's `http` executor, in seconds.
 const HTTP_TIMEOUT: u32 = 30;
@@ -58,9 +58,6 @@ fn command(config: &mut Fields, name: &str, notes: &mut Vec<String>) -> Result<V
         "true" | "1" | "t" | "T" | "TRUE" | "True" => vec!["/bin/sh".into(), "-c".into(), command],
         _ => split_words(&command, notes)?,
     };
-    if shell::leaves_background_work(&argv) {
-        notes.push(shell::BACKGROUND_NOTE.to_owned());
-    }
     let mut env = Map::new();
     for item in config.text("env")?.split(',').filter(|item| !item.is_empty()) {
         match item.split_once('=').filter(|(name, _)| !name.is_empty()) {

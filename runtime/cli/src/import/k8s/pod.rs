@@ -10,7 +10,7 @@ use super::ContainerOptions;
 use super::docker::{self, DockerRun};
 use super::variables::Variables;
 use crate::import::fields::Fields;
-use crate::import::{names, shell};
+use crate::import::names;
 
 /// Sets the task's payload or steps, or returns why the CronJob cannot be carried over.
 pub(super) fn read(
@@ -87,9 +87,6 @@ fn read_container(
         ));
     }
     let argv = [command, args].concat();
-    if shell::leaves_background_work(&argv) && !options.docker {
-        notes.push(shell::BACKGROUND_NOTE.to_owned());
-    }
     let docker = DockerRun { image: &image, directory: &directory, has_command };
     let variables = read_variables(&mut container, options, budget, notes)?;
     let (argv, env) = variables.command(&argv, options.docker.then_some(docker), notes)?;
