@@ -2,6 +2,7 @@
 //! invalid or pruned.
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::{Cluster, dtask};
@@ -95,6 +96,77 @@ fn apply_makes_the_cluster_match_the_files() -> Result<()> {
     let (out, _) = run(&cluster, "apply -f schedules --owner reports --prune", 0)?;
     ensure!(out == "- nightly\n= 2 unchanged\n", "{out}");
     ensure!(task(&cluster, "invoice")?["status"] == "waiting");
+    Ok(())
+}
+
+#[test]
+fn queue_limits_survive_an_export_and_an_apply_to_an_empty_cluster() -> Result<()> {
+    let (mut old, mut new) = (Cluster::new(1)?, Cluster::new(1)?);
+    for cluster in [&mut old, &mut new] {
+        cluster.start_all()?;
+        cluster.leader()?;
+    }
+    for line in [
+        "queue limit api --concurrency 9 --rate 5/s --per-key none --key-rate 2/1m --burst 3",
+        "queue limit .idle --ordered",
+        "queue limit shop/api --per-key 2",
+        "queue pause unlimited",
+        "submit x --id sync --queue api --cron @yearly",
+    ] {
+        run(&old, line, 0)?;
+    }
+    let (exported, _) = run(&old, "export", 0)?;
+    ensure!(exported.contains("key_rate: 2/1m") && !exported.contains("unlimited"), "{exported}");
+    ensure!(run(&old, "export --namespace shop", 0)?.0 == "queue: api\nper_key: 2\n");
+    let (out, error) = run(&old, "export sync", 0)?;
+    ensure!(out.starts_with("id: sync") && error.ends_with("limits of queue api\n"), "{error}");
+
+    run(&old, &format!("export --dir {}/all", new.folder().display()), 0)?;
+    let (planned, _) = run(&new, "apply -f all --dry-run --exit-code", 1)?;
+    ensure!(planned.ends_with("~ queue shop/api: per_key 1 -> 2\n+ sync\n"), "{planned}");
+    ensure!(run(&new, "export", 0)?.0.is_empty(), "a dry run changes nothing");
+    ensure!(run(&new, "apply -f all", 0)?.0 == planned);
+    ensure!(run(&new, "export", 0)?.0 == exported);
+    ensure!(run(&new, "apply -f all", 0)?.0 == "= 4 unchanged\n");
+
+    // Pruning keeps the limits of a queue that the files lack, while an omitted field is reset.
+    run(&new, "apply -f all/sync.yaml --owner ops --prune", 0)?;
+    ensure!(run(&new, "apply -f all/queues", 0)?.0 == "= 3 unchanged\n");
+    fs::write(new.folder().join("api.yaml"), "queue: api")?;
+    run(&new, "apply -f api.yaml --owner ops --prune", 2)?;
+    let report: Value = serde_json::from_str(&run(&new, "apply -f api.yaml -o json", 0)?.0)?;
+    ensure!(report["queues"][0]["changes"].as_array().map(Vec::len) == Some(5), "{report}");
+    ensure!(!run(&new, "export", 0)?.0.contains("concurrency"));
+    Ok(())
+}
+
+#[test]
+fn task_is_not_applied_without_the_limits_of_its_queue() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    run(&cluster, "cluster key cluster.key", 0)?;
+    let key = cluster.folder().join("cluster.key").display().to_string();
+    cluster.options(1).args.extend(["--cluster-key".to_owned(), key]);
+    cluster.start_all()?;
+    let create =
+        "--cluster-key cluster.key token create ci --role submit --namespace shop --out ci.access";
+    cluster.until(
+        "a token",
+        Duration::from_secs(30),
+        |cluster| Ok(run(cluster, create, 0).ok()),
+    )?;
+    let file = "- {id: sync, type: x, every: 1h, queue: api}\n- {id: other, type: x, every: 1h}\n\
+                - {queue: shop/api, rate: 5/s}";
+    fs::write(cluster.folder().join("a.yaml"), file)?;
+
+    let (out, error) = run(&cluster, "--access ci.access apply -f a.yaml", 1)?;
+    ensure!(out.starts_with("! queue shop/api: ") && out.contains("operate"), "{out}");
+    ensure!(out.ends_with("! sync: the limits of queue shop/api were not applied\n+ other\n"));
+    ensure!(error.contains("2 of 3 tasks and queues failed"), "{error}");
+
+    // Limits that already match need no permission.
+    run(&cluster, "--cluster-key cluster.key queue limit shop/api --rate 5/1s", 0)?;
+    ensure!(run(&cluster, "--access ci.access apply -f a.yaml", 0)?.0 == "+ sync\n= 2 unchanged\n");
+    ensure!(run(&cluster, "--access ci.access export", 0)?.0.starts_with("queue: api\nrate: 5/1s"));
     Ok(())
 }
 

@@ -1,7 +1,7 @@
-//! Fuzzes task files. A task that is read must survive `dtask export` and `dtask apply`.
+//! Fuzzes task files. A task or queue that is read must survive `dtask export` and `dtask apply`.
 
 use bytes::Bytes;
-use dtask_cli::fuzzing::{read_tasks, write_task};
+use dtask_cli::fuzzing::{read_queues, read_tasks, write_queue, write_task};
 use dtask_proto::v1;
 use dtask_server::convert::spec::new_task;
 use dtask_server::convert::views;
@@ -20,6 +20,10 @@ pub(crate) fn run(data: &[u8]) {
         let again = read_tasks("export.yaml", text.as_bytes());
         let again = again.unwrap_or_else(|error| panic!("{error}\n{text}"));
         assert_eq!(again.iter().map(meaning).collect::<Vec<_>>(), [meaning(task)], "{text}");
+    }
+    for queue in read_queues("tasks.yaml", data).expect("the file is valid") {
+        let text = write_queue(&queue).expect("a valid queue can be exported");
+        assert_eq!(read_queues("export.yaml", text.as_bytes()), Ok(vec![queue]), "{text}");
     }
 }
 

@@ -4,7 +4,7 @@
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 
-use crate::files::{calendar, read, source, write};
+use crate::files::{calendar, queue, read, source, write};
 pub use crate::forecast::fuzzing::read_model;
 pub use crate::import::fuzzing::Imported;
 use crate::import::fuzzing::{crontab, dkron, k8s};
@@ -63,6 +63,17 @@ pub fn read_calendars(name: &str, bytes: &[u8]) -> Result<Vec<v1::Calendar>, Str
 /// Writes a calendar as `dtask export` does.
 pub fn write_calendar(shown: &v1::Calendar) -> Result<String, String> {
     calendar::document(shown).map_err(|error| error.0.detail)
+}
+
+/// Reads the queues of a file as `dtask apply` does.
+pub fn read_queues(name: &str, bytes: &[u8]) -> Result<Vec<v1::Queue>, String> {
+    let read = read::definitions(&[source(name, bytes)?]);
+    read.map(|it| it.queues).map_err(|failure| failure.to_string())
+}
+
+/// Writes a queue as `dtask export` does.
+pub fn write_queue(shown: &v1::Queue) -> Result<String, String> {
+    write::document_of(queue::fields(shown)).map_err(|error| error.0.detail)
 }
 
 /// Reads a task file as `dtask apply` does.

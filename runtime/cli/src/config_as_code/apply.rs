@@ -1,6 +1,6 @@
-//! `dtask apply`: makes the cluster's calendars and tasks match a set of files. All files are
-//! validated before the first request. Each calendar and then each task is fetched, and created,
-//! updated or left unchanged.
+//! `dtask apply`: makes the cluster's queue limits, calendars and tasks match a set of files. All
+//! files are validated before the first request. Each queue, then each calendar and then each task
+//! is fetched, and created, updated or left unchanged.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,8 +14,8 @@ use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
 use super::row::with_retry_hint;
-pub(crate) use super::row::{ApplyResult, ApplyRow};
-use super::{calendars, pause, prune};
+pub(crate) use super::row::{ApplyResult, ApplyRow, Kind};
+use super::{calendars, pause, prune, queues};
 use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::files;
@@ -58,8 +58,8 @@ const SCHEDULE_FIELDS: [&str; 13] = [
     dtask export | dtask apply -f -\n\n\
     Output: + created, ~ updated, - deleted, ! not applied, = unchanged.")]
 pub(crate) struct ApplyArgs {
-    /// YAML or JSON files with tasks and calendars, directories to search recursively, or - for
-    /// standard input
+    /// YAML or JSON files with tasks, calendars and queue limits, directories to search
+    /// recursively, or - for standard input
     #[arg(short, long, value_name = "FILE", required = true, num_args = 1..)]
     file: Vec<PathBuf>,
     /// Owner to set on the tasks and calendars, such as a team; those of other owners are
@@ -84,6 +84,8 @@ pub(crate) struct ApplyArgs {
 struct ApplyReport {
     dry_run: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    queues: Vec<ApplyRow>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     calendars: Vec<ApplyRow>,
     tasks: Vec<ApplyRow>,
 }
@@ -94,7 +96,7 @@ impl ApplyArgs {
         let allow_empty = self.yes || self.prune && self.dry_run;
         let owner = self.owner.as_deref();
         let files = read_wanted(&self.file, owner, allow_empty)?;
-        if files.tasks.is_empty() && !allow_empty && (self.prune || files.calendars.is_empty()) {
+        if files.tasks.is_empty() && !allow_empty && (self.prune || files.count() == 0) {
             let none = Failure::usage("the files contain no tasks");
             return Err(match self.prune {
                 true => none.hint("pass --yes to delete all of the owner's schedules"),
@@ -104,9 +106,15 @@ impl ApplyArgs {
         let wanted = &files.tasks;
         let named: BTreeSet<String> = wanted.iter().map(|task| task.spec.id.clone()).collect();
         let delivery = Delivery::of_tasks(wanted.iter().map(|task| &task.spec));
-        let all = wanted.len() + files.calendars.len();
+        let all = files.count();
         let mut tasks: Vec<ApplyRow> = Vec::new();
-        let known = calendars::apply_all(client, &files, owner, self.dry_run, &mut tasks).await;
+        let limited = queues::apply_all(client, &files.queues, self.dry_run, &mut tasks).await;
+        let failed = tasks.iter().filter(|row| row.result == ApplyResult::Failed);
+        let failed_queues: &[String] = &Vec::from_iter(failed.map(|row| row.id.clone()));
+        let known = match limited {
+            Ok(()) => calendars::apply_all(client, &files, owner, self.dry_run, &mut tasks).await,
+            Err(unreachable) => Err(unreachable),
+        };
         // A closed pipe (`dtask apply … | head`) must not stop the remaining tasks.
         let mut printed = Ok(());
         let mut print = |row: &ApplyRow| {
@@ -124,7 +132,7 @@ impl ApplyArgs {
         let known = &known;
         let apply = move |task: Declared| async move {
             let id = task.spec.id.clone();
-            (id, self.apply(client, task, known).await)
+            (id, self.apply(client, task, known, failed_queues).await)
         };
         // The first task is applied alone, to find a reachable node.
         let first = stream::iter(wanted.next()).then(apply);
@@ -156,8 +164,9 @@ impl ApplyArgs {
             delivery.warn(client).await;
         }
         let outcome = self.outcome(&tasks, all, unreachable);
-        let (calendars, tasks) = tasks.into_iter().partition(|row| row.is_calendar);
-        let applied = ApplyReport { dry_run: self.dry_run, calendars, tasks };
+        let [queues, calendars] = [Kind::Queue, Kind::Calendar]
+            .map(|kind| Vec::from_iter(tasks.extract_if(.., |row| row.kind == kind)));
+        let applied = ApplyReport { dry_run: self.dry_run, queues, calendars, tasks };
         let printed = printed.and_then(|()| out.show(&applied, ApplyReport::summary));
         outcome.and(printed)
     }
@@ -168,6 +177,7 @@ impl ApplyArgs {
         client: &Client,
         task: Declared,
         known: &Calendars,
+        failed_queues: &[String],
     ) -> Result<ApplyRow, Failure> {
         let Declared { spec: wanted, paused, notes } = task;
         let current = fetch_task(client, &wanted.id).await?;
@@ -179,6 +189,7 @@ impl ApplyArgs {
         let checked = current.clone().filter(|_| self.dry_run);
         let mut row = plan(current, &wanted, paused, known)?;
         if matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
+            queues::require(&wanted, failed_queues)?;
             calendars::require(&wanted, known)?;
         }
         // A stored task stays editable.
@@ -243,8 +254,13 @@ impl ApplyArgs {
             .chain(of(ApplyResult::Updated))
             .chain(of(ApplyResult::Removed))
             .count();
-        let has_calendars = tasks.iter().any(|row| row.is_calendar);
-        let kinds = if has_calendars { "tasks and calendars" } else { "tasks" };
+        let has = |kind| tasks.iter().any(|row| row.kind == kind);
+        let kinds = match (has(Kind::Calendar), has(Kind::Queue)) {
+            (false, false) => "tasks",
+            (true, false) => "tasks and calendars",
+            (false, true) => "tasks and queues",
+            (true, true) => "tasks, calendars and queues",
+        };
         if let Some(unreachable) = unreachable {
             if tasks.is_empty() || self.dry_run {
                 return Err(unreachable);
@@ -441,7 +457,7 @@ async fn update(
 
 impl ApplyReport {
     fn summary(&self) -> String {
-        let rows = self.tasks.iter().chain(&self.calendars);
+        let rows = self.tasks.iter().chain(&self.calendars).chain(&self.queues);
         let same = rows.filter(|row| row.result == ApplyResult::Unchanged).count();
         if same == 0 { String::new() } else { format!("= {same} unchanged") }
     }

@@ -9,7 +9,7 @@ use dtask_proto::v1;
 use serde_json::Value;
 
 use super::prune;
-use super::row::{ApplyResult, ApplyRow, with_retry_hint};
+use super::row::{ApplyResult, ApplyRow, Kind, with_retry_hint};
 use crate::calendars;
 use crate::client::Client;
 use crate::failure::{Failure, code};
@@ -40,7 +40,7 @@ pub(super) async fn apply_all(
             calendars::insert(&mut known, &wanted.name, wanted)?;
         }
         others.remove(&wanted.name);
-        rows.push(ApplyRow { is_calendar: true, ..row });
+        rows.push(ApplyRow { kind: Kind::Calendar, ..row });
     }
     for name in others {
         if let Some(calendar) = calendars::fetch(client, &name).await? {
@@ -91,7 +91,8 @@ pub(crate) fn plan(
     wanted: &v1::Calendar,
     owner: Option<&str>,
 ) -> Result<ApplyRow, Failure> {
-    let row = |result| ApplyRow { is_calendar: true, ..ApplyRow::new(wanted.name.clone(), result) };
+    let row =
+        |result| ApplyRow { kind: Kind::Calendar, ..ApplyRow::new(wanted.name.clone(), result) };
     let Some(current) = current else { return Ok(row(ApplyResult::Created)) };
     if let Some(note) = prune::conflict("calendar", &current.owner, &wanted.owner, owner) {
         return Ok(ApplyRow { note, ..row(ApplyResult::Failed) });
@@ -171,7 +172,7 @@ pub(super) async fn prune(
         }
         // In a dry run, the cluster still lists the schedules that would change or be deleted.
         let changes = |id: &String| {
-            let mut own = rows.iter().filter(|row| !row.is_calendar && row.id == *id);
+            let mut own = rows.iter().filter(|row| row.kind == Kind::Task && row.id == *id);
             own.any(|row| matches!(row.result, ApplyResult::Updated | ApplyResult::Removed))
         };
         let mut specs = files.tasks.iter().map(|task| &task.spec);
@@ -192,7 +193,7 @@ pub(super) async fn prune(
             Err(failure) if failure.code == code::UNREACHABLE => return Err(failure),
             Err(failure) => ApplyRow::failed(listed.name, &failure),
         };
-        rows.push(ApplyRow { is_calendar: true, ..row });
+        rows.push(ApplyRow { kind: Kind::Calendar, ..row });
     }
     Ok(())
 }

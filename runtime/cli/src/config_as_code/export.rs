@@ -1,11 +1,12 @@
-//! `dtask export`: writes the cluster's calendars and tasks as files in which `dtask apply` finds no
-//! changes.
+//! `dtask export`: writes the cluster's queue limits, calendars and tasks as files in which
+//! `dtask apply` finds no changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use dtask_client::Services;
 use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::role::Role;
@@ -15,6 +16,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use serde_json::{Map, Value};
 
+use super::queues::names_of;
 use crate::calendars;
 use crate::client::Client;
 use crate::failure::{Failure, code};
@@ -30,14 +32,15 @@ const IS_LINK: &str = "it is a symbolic link; remove it first";
     after_help = "Examples:\n  dtask export > schedules.yaml\n  dtask export --dir schedules\n  dtask export nightly mail"
 )]
 pub(crate) struct ExportArgs {
-    /// Ids of the tasks to export. Without ids, calendars are also exported [default: all schedules]
+    /// Ids of the tasks to export. Without ids, calendars and queue limits are also exported
+    /// [default: all schedules]
     #[arg(value_name = "ID")]
     ids: Vec<String>,
     /// Also export one-off tasks that have not started
     #[arg(long, conflicts_with = "ids")]
     all: bool,
-    /// Write one YAML file per task into this directory, and one per calendar into DIR/calendars,
-    /// instead of printing them
+    /// Write one YAML file per task into this directory, one per calendar into DIR/calendars and
+    /// one per limited queue into DIR/queues, instead of printing them
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -46,18 +49,21 @@ impl ExportArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         let tasks = self.tasks(client).await?;
         let calendars = self.calendars(client).await?;
-        let exported = calendars.iter().map(|it| Ok(files::calendar::fields(it)));
+        let queues = self.queues(client, &tasks).await?;
+        let exported = queues.iter().map(files::queue::fields);
+        let exported = exported.chain(calendars.iter().map(files::calendar::fields)).map(Ok);
         let exported = exported.chain(tasks.values().map(fields)).collect::<Result<Vec<_>, _>>()?;
         if exported.is_empty() {
             out::note("note: the cluster has no matching tasks to export");
         }
         if let Some(folder) = &self.dir {
-            let inner = folder.join("calendars");
-            if !calendars.is_empty() && inner.is_symlink() {
+            let [of_queues, of_calendars] = ["queues", "calendars"].map(|name| folder.join(name));
+            let places = queues.iter().map(|it| (&of_queues, &it.name));
+            let places = places.chain(calendars.iter().map(|it| (&of_calendars, &it.name)));
+            if let Some((inner, _)) = places.clone().find(|(inner, _)| inner.is_symlink()) {
                 let why = format!("cannot write {}: {IS_LINK}", inner.display());
                 return Err(Failure::new(code::REFUSED, why));
             }
-            let places = calendars.iter().map(|it| (&inner, &it.name));
             let places = places.chain(tasks.values().map(|task| (folder, &task.id)));
             for ((folder, name), fields) in places.zip(exported) {
                 write_file(folder, name, &write::document_of(fields)?)?;
@@ -78,6 +84,30 @@ impl ExportArgs {
             ));
         }
         out::raw(text.as_bytes())
+    }
+
+    /// Fetches the queues to export, sorted by name. Tasks share a queue and only one file may have
+    /// it, so an export of selected tasks names the limits that it leaves out.
+    async fn queues(
+        &self,
+        client: &Client,
+        tasks: &BTreeMap<String, v1::Task>,
+    ) -> Result<Vec<v1::Queue>, Failure> {
+        let request = v1::ListQueuesRequest { stale: false };
+        let send = async |mut to: Services| to.queues.list_queues(request).await;
+        let mut queues = client.call(ResendPolicy::Read, send).await?.queues;
+        queues.retain(files::queue::has_limits);
+        if self.ids.is_empty() {
+            return Ok(queues);
+        }
+        let mut used = BTreeSet::new();
+        for task in tasks.values() {
+            used.extend(names_of(&spec_of(task)?));
+        }
+        for v1::Queue { name, .. } in queues.iter().filter(|it| used.contains(&it.name)) {
+            out::note(&format!("note: only an export without ids has the limits of queue {name}"));
+        }
+        Ok(Vec::new())
     }
 
     /// Fetches the calendars to export, sorted by name.
@@ -165,10 +195,12 @@ async fn list(
     }
 }
 
-/// Writes the file of a task or calendar. Colons are escaped, because some file systems do not allow
-/// them.
+/// Writes the file of a task, calendar or queue. Colons are escaped, because some file systems do
+/// not allow them, and so is a leading dot, because `dtask apply` skips hidden files.
 fn write_file(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
-    let path = folder.join(format!("{}.yaml", id.replace(':', "%3A").replace('/', "%2F")));
+    let name = id.replace('%', "%25").replace(':', "%3A").replace('/', "%2F");
+    let name = if name.starts_with('.') { name.replacen('.', "%2E", 1) } else { name };
+    let path = folder.join(format!("{name}.yaml"));
     // Do not follow links: a checkout could contain one that points to any file.
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW;
     let written = std::fs::create_dir_all(folder).and_then(|()| {

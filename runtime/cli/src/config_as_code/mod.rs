@@ -5,4 +5,5 @@ pub(super) mod calendars;
 pub(super) mod export;
 mod pause;
 pub(crate) mod prune;
+pub(crate) mod queues;
 mod row;

@@ -1,4 +1,4 @@
-//! The result of `dtask apply` for one task or calendar, and its text form.
+//! The result of `dtask apply` for one task, calendar or queue, and its text form.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -20,7 +20,14 @@ pub(crate) enum ApplyResult {
     Failed,
 }
 
-/// The report for one task or calendar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Task,
+    Calendar,
+    Queue,
+}
+
+/// The report for one task, calendar or queue.
 #[derive(Debug, Serialize)]
 pub(crate) struct ApplyRow {
     pub(crate) id: String,
@@ -32,18 +39,22 @@ pub(crate) struct ApplyRow {
     #[serde(skip)]
     pub(crate) messages: Vec<String>,
     #[serde(skip)]
-    pub(crate) is_calendar: bool,
+    pub(crate) kind: Kind,
 }
 
 impl ApplyRow {
     pub(crate) fn new(id: String, result: ApplyResult) -> Self {
         let (changes, note, messages) = Default::default();
-        Self { id, result, changes, note, messages, is_calendar: false }
+        Self { id, result, changes, note, messages, kind: Kind::Task }
     }
 
-    /// The task's id, or `calendar NAME`.
+    /// The task's id, `calendar NAME` or `queue NAME`.
     pub(super) fn label(&self) -> String {
-        format!("{}{}", if self.is_calendar { "calendar " } else { "" }, self.id)
+        match self.kind {
+            Kind::Task => self.id.clone(),
+            Kind::Calendar => format!("calendar {}", self.id),
+            Kind::Queue => format!("queue {}", self.id),
+        }
     }
 
     pub(crate) fn failed(id: String, failure: &Failure) -> Self {
@@ -58,9 +69,10 @@ impl ApplyRow {
     /// Formats the row as text: `+` created, `-` deleted, `~` one line per change, `!` not applied.
     pub(crate) fn lines(&self) -> String {
         let (id, Self { result, changes, note, .. }) = (self.label(), self);
+        let is_calendar = self.kind == Kind::Calendar;
         let changes = changes.iter().map(|it| match (&it.from, &it.to) {
-            (Value::Null, Value::Object(entry)) if self.is_calendar => entry_line('+', entry),
-            (Value::Object(entry), Value::Null) if self.is_calendar => entry_line('-', entry),
+            (Value::Null, Value::Object(entry)) if is_calendar => entry_line('+', entry),
+            (Value::Object(entry), Value::Null) if is_calendar => entry_line('-', entry),
             _ => it.line(),
         });
         match result {

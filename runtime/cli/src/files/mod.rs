@@ -8,6 +8,7 @@ pub(super) mod document;
 pub(crate) mod input;
 mod json;
 mod location;
+pub(crate) mod queue;
 pub(super) mod read;
 mod round_trip;
 mod tree;

@@ -12,7 +12,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::declared::{self, Declared};
 use super::location::TaskLocation;
 use super::tree::{self, Origin};
-use super::{SourceFile, calendar, json, yaml};
+use super::{SourceFile, calendar, json, queue, yaml};
 use crate::failure::Failure;
 
 /// Reading stops after this many mistakes, because finding the line of each parses its file again.
@@ -24,14 +24,21 @@ pub(super) struct TaskFileError {
     hint: String,
 }
 
-/// The tasks and calendars of a set of files, in the order of the files.
+/// The tasks, calendars and queues of a set of files, in the order of the files.
 #[derive(Debug, Default)]
 pub(crate) struct Definitions {
     pub tasks: Vec<Declared>,
     pub calendars: Vec<v1::Calendar>,
+    pub queues: Vec<v1::Queue>,
 }
 
-/// Reads all files in order, and checks that task ids and calendar names are unique. The failure
+impl Definitions {
+    pub(crate) const fn count(&self) -> usize {
+        self.tasks.len() + self.calendars.len() + self.queues.len()
+    }
+}
+
+/// Reads all files in order, and checks that the ids and names of each kind are unique. The failure
 /// lists every error with its file, line and hint.
 pub(crate) fn definitions(sources: &[SourceFile]) -> Result<Definitions, Failure> {
     let mut wrong = Vec::new();
@@ -49,6 +56,13 @@ pub(crate) fn definitions(sources: &[SourceFile]) -> Result<Definitions, Failure
                     found.calendars.push(it);
                     ("calendar", "name", "calendar", name)
                 }),
+                None if let Some(read) = queue::read(json) => {
+                    read.map_err(|it| locate_errors(place, it, 1)).map(|it| {
+                        let name = it.name.clone();
+                        found.queues.push(it);
+                        ("queue", "name", "queue", name)
+                    })
+                }
                 None => task(json, &blank).map_err(|it| locate_errors(place, it, 1)).map(|it| {
                     let id = it.spec.id.clone();
                     found.tasks.push(it);
@@ -102,11 +116,16 @@ pub(crate) fn one(source: &SourceFile) -> Result<Declared, Failure> {
     let Some((place, json)) = first.filter(|_| count == 1) else {
         let wrong = format!("{}: expected 1 task, but found {count}", source.name);
         return Err(Failure::usage(wrong)
-            .hint("use `dtask apply -f` for a file with several tasks or with calendars"));
+            .hint("use `dtask apply -f` for a file with several tasks, calendars or queues"));
     };
     if calendar::read(&json).is_some() {
         let wrong = format!("{}: expected a task, but found a calendar", place.describe(None));
         return Err(Failure::usage(wrong).hint("use `dtask apply -f` to create a calendar"));
+    }
+    // Without limits, it is a task whose other fields are on the command line.
+    if queue::read(&json).is_some_and(|it| it.is_ok_and(|it| queue::has_limits(&it))) {
+        let wrong = format!("{}: expected a task, but found a queue", place.describe(None));
+        return Err(Failure::usage(wrong).hint("use `dtask apply -f` to set a queue's limits"));
     }
     Declared::read(&json, &declared::blank_keys(&source.text))
         .map_err(|error| to_failure(&locate_errors(place, error, 1)))

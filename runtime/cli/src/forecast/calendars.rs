@@ -13,7 +13,7 @@ use dtask_server::convert::calendars::view;
 use super::model::Model;
 use crate::calendars;
 use crate::client::Client;
-use crate::config_as_code::apply::{ApplyResult, ApplyRow};
+use crate::config_as_code::apply::{ApplyResult, ApplyRow, Kind};
 use crate::config_as_code::calendars::plan;
 use crate::failure::Failure;
 use crate::files::calendar::checked;
@@ -94,7 +94,7 @@ pub(super) fn prune(
         |name: &str| match model.specs().find(|it| calendars::names_of(it).any(|it| it == name)) {
             Some(user) => Err(refusal(name, &format!("the schedule {} uses it", user.id))),
             None => Ok(ApplyRow {
-                is_calendar: true,
+                kind: Kind::Calendar,
                 ..ApplyRow::new(name.into(), ApplyResult::Removed)
             }),
         };

@@ -17,6 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::failure::Failure;
+use crate::files;
 
 /// The prefix of a concurrency key that was replaced by its hash.
 const HASHED: &str = "hash-";
@@ -104,18 +105,14 @@ impl Queue {
 
     /// A patch that sets or removes every limit.
     pub(super) fn limits(&self) -> Result<LimitsPatch, ApiError> {
-        parse_limits(&v1::LimitQueueRequest {
-            name: self.name.clone(),
-            concurrency: self.concurrency,
-            rate: self.rate.clone(),
-            per_key: self.per_key,
-            key_rate: self.key_rate.clone(),
-            burst: self.burst,
-            ordered: Some(self.ordered),
-            reset: ["concurrency", "rate", "per_key", "key_rate", "burst"]
-                .map(String::from)
-                .to_vec(),
-        })
+        parse_limits(&files::queue::request(&self.view()))
+    }
+
+    /// The name and limits as the cluster would return them.
+    pub(super) fn view(&self) -> v1::Queue {
+        let Self { name, concurrency, rate, per_key, key_rate, burst, ordered, .. } = self.clone();
+        let empty = v1::Queue::default();
+        v1::Queue { name, concurrency, rate, per_key, key_rate, burst, ordered, ..empty }
     }
 }
 

@@ -460,3 +460,13 @@ fn chart_shows_names_as_text() {
     // The report waits from 02:30 to 03:00, which is from x = 42.7 to 51.2 of 410.
     assert!(svg.contains("d='M0 90V90.0H42.7V0.0H5"), "{svg}");
 }
+
+#[test]
+fn queue_in_a_file_is_a_what_if() {
+    let folder = Folder::with(&MODEL.replace("owner: ops", "queue: reports"));
+    folder.write("queue.yaml", "{queue: reports, concurrency: 1}");
+    let options = format!("{DAY} -f @queue.yaml --fail-on report:late>1m");
+    let report = folder.try_run(&options).expect("it is valid");
+    assert_eq!(report.changes, [r#"~ queue reports: concurrency "none" -> 1"#]);
+    assert!(report.violations.iter().any(|it| it.fails), "`report` waits for `reindex`");
+}

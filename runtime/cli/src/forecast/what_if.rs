@@ -8,7 +8,6 @@ use clap::Args;
 use dtask_client::api::json::nearest;
 use dtask_core::limits::WORKER_SLOTS_MAX;
 use dtask_core::namespace;
-use dtask_core::spec::defaults;
 use dtask_core::spec::text::parse_duration_ms;
 use dtask_explain::forecast::{Outcome, Sample};
 use dtask_proto::v1;
@@ -19,6 +18,7 @@ use super::calendars;
 use super::model::{self, Model, Queue, Task, owner_of};
 use crate::client::Client;
 use crate::config_as_code::apply::{self, ApplyResult, ApplyRow};
+use crate::config_as_code::queues;
 use crate::failure::Failure;
 use crate::files::declared::Declared;
 use crate::files::read::Definitions;
@@ -103,8 +103,7 @@ impl WhatIfs {
     /// Reads the task files, before any slow work.
     pub(super) fn read_files(&self) -> Result<Definitions, Failure> {
         let wanted = apply::read_wanted(&self.file, self.owner.as_deref(), self.prune)?;
-        let is_empty = wanted.tasks.is_empty() && wanted.calendars.is_empty();
-        if is_empty && !self.file.is_empty() && !self.prune {
+        if wanted.count() == 0 && !self.file.is_empty() && !self.prune {
             let hint = "a task needs an `id` and a `type`; see `dtask export`";
             return Err(Failure::usage("the files contain no tasks").hint(hint));
         }
@@ -121,6 +120,16 @@ impl WhatIfs {
     ) -> Result<Vec<String>, Failure> {
         let ids = model.tasks.iter().map(|task| task.spec.id.clone());
         let indexes: BTreeMap<String, usize> = ids.zip(0..).collect();
+        let mut queue_rows = Vec::new();
+        for mut wanted in wanted.queues {
+            // Within a namespace, the cluster returns local names for qualified ones.
+            if let Some(client) = client {
+                wanted.name = queues::fetch(client, &wanted.name).await?.name;
+            }
+            let queue = queue_named(model, &wanted.name);
+            queue_rows.push(queues::plan(&queue.view(), &wanted));
+            *queue = Queue { paused: queue.paused, ..Queue::from(wanted) };
+        }
         let mut rows =
             calendars::apply(model, wanted.calendars, self.owner.as_deref(), client).await?;
         let (calendar_rows, mut named) = (rows.len(), BTreeSet::new());
@@ -186,8 +195,9 @@ impl WhatIfs {
         if let Some(owner) = owner {
             rows.extend(calendars::prune(model, owner, &rows[..calendar_rows])?);
         }
-        Ok(rows
+        Ok(queue_rows
             .iter()
+            .chain(&rows)
             .flat_map(|row| row.lines().lines().map(String::from).collect::<Vec<_>>())
             .collect())
     }
@@ -200,15 +210,7 @@ impl WhatIfs {
         }
         for (name, concurrency) in &self.limit {
             check_name("--limit", "queue", name, queue_names(model))?;
-            match model.queues.iter_mut().find(|queue| queue.name == *name) {
-                Some(queue) => queue.concurrency = *concurrency,
-                None => {
-                    model.queues.push(Queue {
-                        concurrency: *concurrency,
-                        ..Queue::unlimited(name.clone())
-                    });
-                }
-            }
+            queue_named(model, name).concurrency = *concurrency;
         }
         for (name, duration) in &self.duration {
             // A backup may have one-off tasks of any type.
@@ -234,16 +236,18 @@ fn as_stored(task: &Task) -> Result<v1::Task, Failure> {
     Ok(v1::Task { paused, ..views::from_spec(new_task(task.spec.clone(), String::new)?) })
 }
 
+/// The model's queue with this name, which is added if it is missing.
+fn queue_named<'a>(model: &'a mut Model, name: &str) -> &'a mut Queue {
+    let index = model.queues.iter().position(|queue| queue.name == name).unwrap_or_else(|| {
+        model.queues.push(Queue::unlimited(name.to_owned()));
+        model.queues.len() - 1
+    });
+    &mut model.queues[index]
+}
+
 fn queue_names(model: &Model) -> impl Iterator<Item = String> {
-    let of_spec = |spec: &v1::TaskSpec| {
-        let own = if spec.queue.is_empty() { defaults::QUEUE } else { &spec.queue };
-        let steps = spec.steps.iter().map(|step| &*step.queue).filter(|name| !name.is_empty());
-        steps
-            .chain([own])
-            .map(|it| namespace::qualify(namespace::of(&spec.id), it))
-            .collect::<Vec<_>>()
-    };
-    model.queues.iter().map(|queue| queue.name.clone()).chain(model.specs().flat_map(of_spec))
+    let listed = model.queues.iter().map(|queue| queue.name.clone());
+    listed.chain(model.specs().flat_map(queues::names_of))
 }
 
 /// The names of the tasks, of their steps and of the groups of one-off tasks.
