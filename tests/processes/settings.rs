@@ -129,3 +129,23 @@ fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
     ensure!(limits == (&json!(1), &json!(7)) && view["live_tasks"] == 2, "{view}");
     Ok(())
 }
+
+#[test]
+fn doctor_warns_until_a_retention_and_a_notification_are_set() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.start_all()?;
+    cluster.leader()?;
+    let server = cluster.servers();
+    for (warning, option) in [
+        ("no default retention", "--retain=30d"),
+        ("no default notifications", "--notify=secret:a"),
+    ] {
+        let (code, text) = run_cli(&server, &["cluster", "doctor"])?;
+        ensure!(code == 0 && text.starts_with("the cluster is healthy, with"), "{text}");
+        ensure!(text.contains(warning), "{text}");
+        run_cli(&server, &["cluster", "settings", option])?;
+        let (_, text) = run_cli(&server, &["cluster", "doctor"])?;
+        ensure!(!text.contains(warning) && text.contains("not checked: backups"), "{text}");
+    }
+    Ok(())
+}

@@ -180,7 +180,7 @@ fn doctor_says(cluster: &Cluster, all: &[&str]) -> Result<()> {
     text.context(last)
 }
 
-const HEALTHY: &str = "no problems found";
+const HEALTHY: &str = "the cluster is healthy";
 
 #[test]
 fn doctor_reports_problems_until_they_are_fixed() -> Result<()> {

@@ -1,6 +1,7 @@
 //! A provider that is unreachable or hangs affects only its own new logins.
 
 use anyhow::{Result, anyhow, ensure};
+use dtask_tests::process::run_cli;
 use serde_json::json;
 
 use crate::sso::client::Client;
@@ -72,4 +73,28 @@ fn provider_outage_affects_only_new_logins() -> Result<()> {
     let session = Client::new(&site).log_in(&mock, "corp", &person("carol"))?;
     ensure!(session["subject"] == "corp:carol@example.com", "{session}");
     Ok(())
+}
+
+#[test]
+fn doctor_reports_an_unusable_provider_before_anyone_logs_in() -> Result<()> {
+    let (mock, healthy) = (MockProvider::start()?, MockProvider::start()?);
+    let mut site = Site::new(1)?;
+    mock.set_health(Health::Down);
+    site.start(&(provider_entry(&mock, "corp", "") + &provider_entry(&healthy, "other", "")))?;
+    let key = site.path("cluster.key");
+    let doctor = |status| {
+        site.cluster.until("the doctor's verdict", PATIENCE, |cluster| {
+            let words = ["--cluster-key", &key, "cluster", "doctor"];
+            let (code, text) = run_cli(&cluster.servers(), &words)?;
+            Ok((code == status).then_some(text))
+        })
+    };
+    let text = doctor(4)?;
+    ensure!(
+        text.contains("provider corp is unusable") && !text.contains("provider other"),
+        "{text}"
+    );
+    ensure!(!text.contains(&mock.issuer("corp")), "a client sees the cause: {text}");
+    mock.set_health(Health::Up);
+    doctor(0).map(drop)
 }

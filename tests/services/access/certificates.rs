@@ -107,7 +107,7 @@ fn peer_needs_a_certificate_with_the_node_name() -> Result<()> {
     ensure!(page_opens(1)? && !page_opens(2)?, "browsers are shown other certificates");
     issue(folder, "n3", NODE, 90 * DAY)?;
     issue(folder, "page", "dtask.acme.example", 90 * DAY)?;
-    doctor_says("no problems found")?;
+    doctor_says("the cluster is healthy")?;
     ensure!(page_opens(2)?, "the renewed certificate is not shown");
     Ok(())
 }

@@ -49,6 +49,31 @@ pub(super) fn problems(cluster: &v1::Cluster) -> Vec<ClusterProblem> {
     found
 }
 
+/// Lists what a production cluster usually has, and this one lacks. Each can be deliberate, and
+/// the cluster does not record that, so none affects the exit status. `settings` is `None` if they
+/// could not be read.
+pub(super) fn setup_warnings(settings: Option<&v1::Settings>, has_history: bool) -> Vec<String> {
+    let warnings = [
+        (
+            !has_history,
+            "the node has no history database, so finished tasks and their logs are soon forgotten",
+            "start it with --history",
+        ),
+        (
+            has_history && settings.is_some_and(|it| it.retain.is_none()),
+            "the cluster has no default retention, so its history grows without limit",
+            "run `dtask cluster settings --retain 30d`",
+        ),
+        (
+            settings.is_some_and(|it| it.notify.is_empty()),
+            "the cluster has no default notifications, so failures can go unnoticed",
+            "run `dtask cluster settings --notify URL`",
+        ),
+    ];
+    let found = warnings.into_iter().filter(|(applies, ..)| *applies);
+    found.map(|(_, message, remedy)| format!("warning: {message}\n  fix: {remedy}")).collect()
+}
+
 /// Whether the node answers that it has no history database.
 pub(super) async fn lacks_history(client: &crate::client::Client) -> bool {
     use dtask_client::api::{ApiError, Reason};

@@ -79,8 +79,9 @@ pub(crate) enum ClusterCommand {
     },
     /// Diagnose cluster problems and suggest fixes; exit with status 4 if there are any
     ///
-    /// Checks the scheduler nodes, the quorum and the history database. For failing or delayed
-    /// tasks, use `dtask troubles`.
+    /// Checks the scheduler nodes, the quorum, the history database and the single sign-on
+    /// providers. A missing default retention or default notification is a warning, which does not
+    /// affect the exit status. For failing or delayed tasks, use `dtask troubles`.
     #[command(after_help = "Examples:\n  dtask cluster doctor")]
     Doctor,
     /// Print the command that joins a new node to the cluster
@@ -361,19 +362,29 @@ async fn diagnose(client: &Client, out: &Printer) -> Result<(), Failure> {
     } else if cluster.closed && out.is_table() {
         out::note("note: a key rotation was not checked, which needs a leader and an admin token");
     }
-    if timeout(STATUS_TIMEOUT, doctor::lacks_history(client)).await == Ok(true) {
-        out::note(
-            "note: the node has no history database, so finished tasks and their logs are soon \
-             forgotten; to keep them, start it with --history",
-        );
+    let has_history = timeout(STATUS_TIMEOUT, doctor::lacks_history(client)).await != Ok(true);
+    let settings = match cluster.leader {
+        Some(_) => timeout(2 * STATUS_TIMEOUT, settings::fetch(client)).await.ok(),
+        None => None,
+    };
+    let settings = settings.and_then(Result::ok);
+    let warnings = doctor::setup_warnings(settings.as_ref(), has_history);
+    let mut lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
+    if findings.is_empty() {
+        lines.push(match warnings.len() {
+            0 => "the cluster is healthy".to_owned(),
+            count => format!("the cluster is healthy, with {}", out::counted(count, "warning")),
+        });
     }
-    out.show(&cluster, |_| match findings.is_empty() {
-        true => "no problems found".to_owned(),
-        false => {
-            let lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
-            lines.join("\n")
-        }
-    })?;
+    if !out.is_table() {
+        warnings.iter().for_each(|warning| out::note(warning));
+    }
+    lines.extend(warnings);
+    if settings.is_none() {
+        lines.push("not checked: the settings, which need a leader and an unscoped token".into());
+    }
+    lines.push("not checked: backups, which the cluster does not record".into());
+    out.show(&cluster, |_| lines.join("\n"))?;
     if findings.is_empty() { Ok(()) } else { Err(Failure::quiet(code::REFUSED)) }
 }
 

@@ -89,10 +89,7 @@ impl SettingsArgs {
             return preview(client, out, &request).await;
         }
         let settings = if request == v1::UpdateSettingsRequest::default() {
-            let read = client.call(ResendPolicy::Read, async |mut to| {
-                to.cluster.get_settings(v1::GetSettingsRequest {}).await
-            });
-            read.await?
+            fetch(client).await?
         } else {
             let update = client.call(ResendPolicy::SameId, async |mut to| {
                 to.cluster.update_settings(request.clone()).await
@@ -158,6 +155,13 @@ impl SettingsArgs {
         }
         Ok(request)
     }
+}
+
+pub(super) async fn fetch(client: &Client) -> Result<v1::Settings, Failure> {
+    let read = client.call(ResendPolicy::Read, async |mut to| {
+        to.cluster.get_settings(v1::GetSettingsRequest {}).await
+    });
+    read.await
 }
 
 fn period(field: &'static str, text: Option<&String>) -> Result<Option<i64>, Failure> {

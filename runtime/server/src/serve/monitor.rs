@@ -8,6 +8,7 @@ use std::time::Duration;
 use dtask_core::api::{ClusterView, Reply, Request};
 use dtask_core::spec::quotas::format_size;
 
+use crate::edge::sso::Sso;
 use crate::host::inbox::NodeHandle;
 use crate::host::memory;
 use crate::host::status::NodeStatus;
@@ -17,6 +18,9 @@ const LAG_CHECKS: usize = 30;
 
 /// Runs the checks until the node stops.
 pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_unsaid: bool) {
+    // A provider that hangs must not delay the other checks. Dropping the set stops its task.
+    let mut providers = tokio::task::JoinSet::new();
+    providers.spawn(watch_providers(status.clone()));
     let mut commits = VecDeque::new();
     while let Ok(Reply::Cluster(cluster)) = node.request(Request::Cluster).await {
         let certificates = status.authenticator().tls().into_iter().flat_map(|tls| tls.troubles());
@@ -24,11 +28,18 @@ pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_uns
         let others =
             lagging_members(&cluster, &mut commits).into_iter().chain(reached_limits(&cluster));
         let others = others.chain(forgotten_ids(&cluster));
+        let unusable = status.authenticator().sso.get().map(Sso::troubles).unwrap_or_default();
         let memory = memory::shortage().map(|it| it.to_string());
-        for trouble in certificates.chain(history).chain(others).chain(memory) {
+        for trouble in certificates.chain(history).chain(others).chain(memory).chain(unusable) {
             status.troubles().report(&trouble);
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+async fn watch_providers(status: Arc<NodeStatus>) {
+    if let Some(sso) = status.authenticator().sso.get() {
+        sso.watch().await;
     }
 }
 

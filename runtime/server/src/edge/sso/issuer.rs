@@ -4,6 +4,7 @@
 pub(super) mod fuzzing;
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use dtask_client::api::{ApiError, Reason};
 use dtask_client::net::http::{TlsConnector, Url, fetch};
 use serde::Deserialize;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Code;
 
 use super::jwt::{self, Claims, Keys, text};
@@ -28,6 +29,8 @@ const REQUEST_MAX: Duration = Duration::from_secs(10);
 const KEYS_AGE_MAX: Duration = Duration::from_secs(300);
 /// The shortest time between two fetches of the keys, which any client can cause.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two checks of an issuer. A check sends no request while the keys are recent.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const JSON: &str = "application/json";
 /// The Kubernetes API server produces only the second.
 const KEY_SET_TYPES: &str = "application/json, application/jwk-set+json";
@@ -87,6 +90,7 @@ pub(super) struct Cache {
     published: Mutex<Option<Arc<Published>>>,
     /// Locked for the duration of a fetch.
     last_fetch: tokio::sync::Mutex<LastFetch>,
+    check_failed: AtomicBool,
 }
 
 #[derive(Default)]
@@ -105,6 +109,33 @@ pub(super) struct Published {
 }
 
 impl Issuer {
+    /// Checks repeatedly that the issuer publishes its keys and, for people, its endpoints. A
+    /// failed login does not count, because any client can cause one.
+    pub(super) async fn watch(&self) {
+        loop {
+            let is_usable = match self.client {
+                Some(_) => {
+                    self.endpoint("authorization_endpoint").await.is_ok()
+                        && self.endpoint("token_endpoint").await.is_ok()
+                }
+                None => self.recent().await.is_ok(),
+            };
+            self.cache.check_failed.store(!is_usable, Ordering::Relaxed);
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Describes the failure of the latest check. Only the log has its cause.
+    pub(super) fn trouble(&self) -> Option<String> {
+        self.cache.check_failed.load(Ordering::Relaxed).then(|| {
+            format!(
+                "the single sign-on provider {} is unusable, so its logins fail; look up the cause \
+                 in the node's log, then check the provider and the --sso file",
+                self.name
+            )
+        })
+    }
+
     /// Returns the claims of a valid JWT, without an unverified email address.
     pub(super) async fn verify(&self, jwt: &str) -> Result<Claims, ApiError> {
         jwt::header(jwt)?;

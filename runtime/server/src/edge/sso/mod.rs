@@ -80,6 +80,16 @@ impl Sso {
         self.issuers.iter().find(|it| it.name == name && it.client.is_some()).map(|it| &*it.id)
     }
 
+    /// Checks every issuer for [`Self::troubles`], until the future is dropped.
+    pub(crate) async fn watch(&self) {
+        let checks = futures_util::future::join_all(self.issuers.iter().map(Issuer::watch));
+        checks.await;
+    }
+
+    pub(crate) fn troubles(&self) -> Vec<String> {
+        self.issuers.iter().filter_map(Issuer::trouble).collect()
+    }
+
     /// Logs a refused login, unless that would flood the log.
     pub(crate) fn report(&self, error: &ApiError) {
         if self.warnings.count("").is_ok() {
