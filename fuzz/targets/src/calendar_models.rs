@@ -1,6 +1,8 @@
 //! Writes lists of dates and iCalendar files from fuzzer bytes. `dtask calendar import` must close
 //! exactly their days and windows, and keep each name as text.
 
+use std::collections::BTreeSet;
+
 use arbitrary::{Result, Unstructured};
 use dtask_core::spec::zone;
 use dtask_core::time::Timestamp;
@@ -63,14 +65,14 @@ pub(crate) fn list(u: &mut Unstructured<'_>) -> Result<()> {
         true => format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         false => text.clone().into_bytes(),
     };
-    match imported(&file, given.as_slice()) {
+    match confirmed(&file, given, &expected) {
         Err(error) if given != option && error.contains("is ambiguous") => {}
         closed => assert_eq!(closed, Ok(Some(expected)), "{text}"),
     }
     Ok(())
 }
 
-/// An iCalendar file, whose lines are folded at any byte.
+/// An iCalendar file, whose lines are folded at any character.
 pub(crate) fn events(u: &mut Unstructured<'_>) -> Result<()> {
     let (mut text, mut expected) = ("BEGIN:VCALENDAR\nVERSION:2.0\n".to_owned(), Closures::new());
     let width = u.int_in_range(16..=75)?;
@@ -78,10 +80,26 @@ pub(crate) fn events(u: &mut Unstructured<'_>) -> Result<()> {
         text += &format!("BEGIN:VEVENT\nUID:{uid}\n{}END:VEVENT\n", event(u, &mut expected)?);
     }
     text += "END:VCALENDAR";
-    let fold = |line: &str| Vec::from_iter(line.as_bytes().chunks(width)).join(&b"\r\n "[..]);
-    let file = Vec::from_iter(text.split('\n').map(fold)).join(&b"\r\n"[..]);
-    assert_eq!(imported(&file, &[]), Ok(Some(expected)), "{text}");
+    let fold = |line: &str| {
+        let chars = Vec::from_iter(line.chars());
+        Vec::from_iter(chars.chunks(width).map(String::from_iter)).join("\r\n ")
+    };
+    let file = Vec::from_iter(text.split('\n').map(fold)).join("\r\n").into_bytes();
+    assert_eq!(confirmed(&file, None, &expected), Ok(Some(expected)), "{text}");
     Ok(())
+}
+
+/// Imports a file with the options that confirm its arbitrary names and years.
+fn confirmed(
+    file: &[u8],
+    option: Option<&str>,
+    expected: &Closures,
+) -> std::result::Result<Option<Closures>, String> {
+    let years = (FIRST_DAY.year()..=LAST_DAY.year()).map(|year| year.to_string());
+    let names = BTreeSet::from_iter(expected.iter().map(|(_, name)| name.clone()).chain(years));
+    let accepted = Vec::from_iter(names.iter().map(|name| format!("--accept={name}")));
+    let others = ["--covers-until=forever", "--weekdays=mon-fri"].into_iter().chain(option);
+    imported(file, &Vec::from_iter(accepted.iter().map(String::as_str).chain(others)))
 }
 
 /// The properties of a series of days or windows. Its occurrences are found day by day.

@@ -1,38 +1,32 @@
-//! Collects the closed days and windows of an import, and renders the calendar file and the notes.
+//! Collects the closed days and windows of an import, and renders the calendar file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::limits::{CALENDAR_DATES_MAX, CALENDAR_WINDOWS_MAX};
-use dtask_core::spec::calendars::{Calendar, CalendarDraft, ClosedWindow, DateDraft};
+use dtask_core::spec::calendars::{CalendarDraft, ClosedWindow, DateDraft};
 use dtask_core::spec::zone;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use jiff::civil::{Date, date};
 use jiff::tz::TimeZone;
 
-use super::condition::Condition;
+use super::condition::{Condition, fold};
+use super::report::{Report, listed};
+use super::review::{HOLIDAYS_MAX, YEARS_MAX, Year};
 use super::{CalendarImportArgs, DAY_SECONDS, date_of, day_of, printable, review};
 use crate::failure::Failure;
 use crate::import::{Rendered, comment};
 use crate::show::out::counted;
 
-/// The number of events that one message names.
-const LABELS_MAX: usize = 50;
+/// This many dates do not all fall on a weekend by chance.
+const WEEKEND_DAYS: usize = 5;
 /// Limits the time spent on recurrence rules, in days examined: 1,000 rules for 10 years.
 const WORK_MAX: i64 = 4_000_000;
 const NARROW_HINT: &str = "import fewer events with --from, --through, --only or --exclude";
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Level {
-    Note,
-    /// A warning that the calendar file repeats in a comment.
-    Warning,
-    /// A warning about a result that may well be right, which stays out of the calendar file.
-    Advice,
-}
-
 pub(super) struct Closures<'a> {
     pub args: &'a CalendarImportArgs,
+    pub report: Report<'a>,
     /// The zone of `--timezone`, or else this machine's.
     pub zone: TimeZone,
     pub today: i64,
@@ -41,8 +35,9 @@ pub(super) struct Closures<'a> {
     pub through: i64,
     /// Whether an event continues after `through`.
     pub is_cut: bool,
+    /// How often something was closed, including duplicates.
+    pub count: usize,
     now: Timestamp,
-    file: String,
     /// The first day, the last day of a range or nothing, and the name.
     dates: BTreeSet<(String, String, String)>,
     days: i64,
@@ -50,12 +45,8 @@ pub(super) struct Closures<'a> {
     /// For each file, the last day that it lists.
     last_listed: BTreeMap<String, i64>,
     work: i64,
-    /// The options that select by name and have matched no event yet.
-    unmatched: BTreeSet<(&'static str, &'a str)>,
     /// The columns of `--where` that no file has had yet.
     unknown_columns: BTreeSet<&'a str>,
-    /// The events to which each level and message applies.
-    messages: BTreeMap<(Level, String), BTreeSet<String>>,
 }
 
 impl<'a> Closures<'a> {
@@ -72,95 +63,93 @@ impl<'a> Closures<'a> {
             let message = format!("the period from {from} through {through} is empty");
             return Err(Failure::usage(message).hint("set --from to a day before --through"));
         }
-        let lists =
-            [("only", &args.only), ("exclude", &args.exclude), ("observance", &args.observance)];
-        let patterns = lists.map(|(flag, list)| list.iter().map(move |it| (flag, it.as_str())));
         Ok(Self {
             args,
+            report: Report::new(args),
             zone: zone::find("timezone", args.timezone.as_deref().unwrap_or(local_zone))?,
             today,
             from: day_of(from),
             through: day_of(through),
             now,
-            file: String::new(),
+            count: 0,
             dates: BTreeSet::new(),
             days: 0,
             windows: BTreeSet::new(),
             last_listed: BTreeMap::new(),
             is_cut: false,
             work: 0,
-            unmatched: patterns.into_iter().flatten().collect(),
             unknown_columns: args.conditions.iter().map(|it| it.column.as_str()).collect(),
-            messages: BTreeMap::new(),
         })
     }
 
-    pub(super) fn start_file(&mut self, name: &str) {
-        name.clone_into(&mut self.file);
-    }
-
-    pub(super) fn note(&mut self, label: &str, message: &str) {
-        self.report(Level::Note, label, message);
-    }
-
-    pub(super) fn warn(&mut self, label: &str, message: &str) {
-        self.report(Level::Warning, label, message);
-    }
-
-    pub(super) fn advise(&mut self, label: &str, message: &str) {
-        self.report(Level::Advice, label, message);
-    }
-
-    /// Warns if `text`, which is a closed day's name or type, says that it is no full holiday.
+    /// Doubts a closed day if `text`, which is its name or type, says that it is no full holiday,
+    /// unless the options select it by that mark or by its whole name.
     pub(super) fn review(&mut self, name: &str, text: &str) {
+        let args = self.args;
         for reason in review::doubts(text) {
-            self.advise(name, &format!("closed, but {reason} (see --exclude and --where)"));
+            let mut chosen = args.only.iter().chain(args.conditions.iter().map(|it| &it.value));
+            let is_chosen = chosen
+                .any(|it| fold(it) == fold(name) || review::doubts(it).any(|own| own == reason));
+            let is_kept = reason == review::OBSERVANCES
+                && args.observance.iter().any(|it| contains(name, it));
+            if !is_chosen && !is_kept {
+                self.report.doubt(&printable(name), &format!("closed, but {reason}"));
+            }
         }
     }
 
-    fn report(&mut self, level: Level, label: &str, message: &str) {
-        let labels = self.messages.entry((level, format!("{}: {message}", self.file))).or_default();
-        labels.insert(if label.is_empty() { "(no name)" } else { label }.to_owned());
+    /// Doubts a column whose values seem to say which rows apply, unless `--where` selects by it.
+    pub(super) fn review_column(&mut self, name: &str, values: &BTreeSet<String>) {
+        if !self.selects_by(name) {
+            let name = printable(name);
+            let values: Vec<_> = values.iter().map(|it| printable(it)).collect();
+            let message = format!(
+                "days are closed for each of the values {values:?}; select some with \
+                 --where '{name}=VALUE', or accept the column"
+            );
+            self.report.doubt(&name, &message);
+        }
     }
 
-    /// Whether `--where` selects a row or event, which needs one of the values for each column.
-    /// `has` returns `None` if the file lacks the column.
-    pub(super) fn meets_conditions(
+    pub(super) fn selects_by(&self, column: &str) -> bool {
+        self.args.conditions.iter().any(|it| it.column == fold(column))
+    }
+
+    /// Whether the options select the event or row with this name, which must not be shortened.
+    /// It needs one of the values for each column of `--where`, and `has` returns `None` if the
+    /// file lacks the column.
+    pub(super) fn selects(
         &mut self,
         name: &str,
+        is_observance: bool,
         has: impl Fn(&Condition) -> Option<bool>,
     ) -> bool {
+        let (args, unmatched) = (self.args, &mut self.report.unmatched);
         let mut columns = BTreeMap::<_, bool>::new();
-        for (condition, has) in self.args.conditions.iter().filter_map(|it| Some((it, has(it)?))) {
+        for (condition, has) in args.conditions.iter().filter_map(|it| Some((it, has(it)?))) {
             self.unknown_columns.remove(condition.column.as_str());
             *columns.entry(&condition.column).or_default() |= has;
+            if has {
+                unmatched.remove(&("--where", condition.text.as_str()));
+            }
         }
-        let is_met = columns.values().all(|has| *has);
-        if !is_met {
-            self.note(&printable(name), "omitted by --where");
-        }
-        is_met
-    }
-
-    /// Whether the options select the event with this name, which must not be shortened.
-    pub(super) fn selects(&mut self, name: &str, is_observance: bool) -> bool {
-        let fold = |text: &str| text.to_lowercase().replace('’', "'");
-        let (args, folded) = (self.args, fold(name));
-        let mut matches = |flag: &str, patterns: &[String]| {
-            let found: Vec<_> = patterns.iter().filter(|it| folded.contains(&fold(it))).collect();
-            self.unmatched.retain(|it| it.0 != flag || found.iter().all(|text| *text != it.1));
+        let mut matches = |option: &str, patterns: &[String]| {
+            let found: Vec<_> = patterns.iter().filter(|it| contains(name, it)).collect();
+            unmatched.retain(|it| it.0 != option || found.iter().all(|text| *text != it.1));
             !found.is_empty()
         };
-        let is_wanted = matches("only", &args.only) || args.only.is_empty();
-        let is_kept = matches("observance", &args.observance);
-        let reason = if matches("exclude", &args.exclude) || !is_wanted && !is_kept {
+        let is_wanted = matches("--only", &args.only) || args.only.is_empty();
+        let is_kept = matches("--observance", &args.observance);
+        let reason = if matches("--exclude", &args.exclude) || !is_wanted && !is_kept {
             "omitted by --only or --exclude"
+        } else if !columns.values().all(|has| *has) {
+            "omitted by --where"
         } else if is_observance && !is_kept {
             "omitted as observances, which are not public holidays (see --observance)"
         } else {
             return true;
         };
-        self.note(&printable(name), reason);
+        self.report.note(&printable(name), reason);
         false
     }
 
@@ -175,7 +164,7 @@ impl<'a> Closures<'a> {
 
     /// Records that a file's dates are listed up to `day`, and not produced by an endless rule.
     pub(super) fn lists(&mut self, day: i64) {
-        let last = self.last_listed.entry(self.file.clone()).or_insert(day);
+        let last = self.last_listed.entry(self.report.file.clone()).or_insert(day);
         *last = day.max(*last);
     }
 
@@ -199,6 +188,11 @@ impl<'a> Closures<'a> {
         last: Date,
         name: &str,
     ) -> Result<(), String> {
+        if review::is_movable(name) {
+            let message =
+                "closed on the same date in every year, but named like holidays that move";
+            self.report.doubt(name, message);
+        }
         let text = |day: Date| format!("{:02}-{:02}", day.month(), day.day());
         let through = if last == first { String::new() } else { text(last) };
         // Both dates are in one leap year, and the range may continue into January.
@@ -208,6 +202,7 @@ impl<'a> Closures<'a> {
 
     fn insert(&mut self, entry: (String, String, String), days: i64) -> Result<(), String> {
         let name = entry.2.clone();
+        self.count += 1;
         self.days += if self.dates.insert(entry) { days } else { 0 };
         check_count(&name, self.days as usize, CALENDAR_DATES_MAX, "closed days")
     }
@@ -216,6 +211,7 @@ impl<'a> Closures<'a> {
     pub(super) fn close_window(&mut self, from: i64, until: i64, name: &str) -> Result<(), String> {
         let [from, until] =
             [from, until].map(|at| Timestamp::from_micros(at.saturating_mul(1_000_000)));
+        self.count += 1;
         self.windows.insert(ClosedWindow { from, until, name: name.into() });
         check_count(name, self.windows.len(), CALENDAR_WINDOWS_MAX, "closed windows")
     }
@@ -227,52 +223,53 @@ impl<'a> Closures<'a> {
         ends.chain(self.is_cut.then(|| date_of(self.through))).min()
     }
 
-    fn messages(&self, level: Level) -> impl Iterator<Item = String> {
-        let prefix = if level == Level::Note { "note" } else { "warning" };
-        let messages = self.messages.iter().filter(move |((own, _), _)| *own == level);
-        messages.map(move |((_, text), labels)| format!("{prefix}: {text}: {}", listed(labels)))
-    }
-
-    /// The messages that help to judge whether `calendar` closes the right days.
-    fn advice(&self, calendar: &Calendar) -> Vec<String> {
-        let mut messages: Vec<_> = self.messages(Level::Advice).collect();
-        messages.extend(review::summary(calendar, date_of(self.from)..=date_of(self.through)));
-        if self.dates.is_empty() && self.args.weekdays.is_empty() {
-            let message = "warning: the input closes only windows, which do not change business \
-                days, and the calendar closes weekends; for freezes, pass --weekdays mon-sun";
-            messages.push(message.to_owned());
+    /// Looks at the whole result, whose dates end with `end`.
+    fn review_years(&mut self, years: &BTreeMap<i16, Year>, end: Option<Date>) {
+        self.report.file.clear();
+        for (year, _) in years.iter().filter(|(_, it)| it.holidays > HOLIDAYS_MAX) {
+            let message = format!("more than {HOLIDAYS_MAX} holidays fall on working weekdays in");
+            self.report.doubt(&year.to_string(), &message);
         }
-        messages
+        let days: usize = years.values().map(|it| it.days).sum();
+        let has_effect = years.values().any(|it| it.working_days > 0);
+        if self.args.weekdays.is_empty()
+            && (self.dates.is_empty() || !has_effect && days >= WEEKEND_DAYS)
+        {
+            let message = "the input closes no whole day from Monday to Friday; pass the working \
+                weekdays, such as for freezes";
+            self.report.refuse("--weekdays mon-sun", message);
+        }
+        let Some(end) = end.filter(|_| self.args.covers_until.is_none()) else { return };
+        let advice = "use a current and complete file, or pass --covers-until";
+        if day_of(end) < self.today.min(self.through) {
+            self.report.refuse(&end.to_string(), &format!("the dates have run out; {advice}"));
+        }
+        // An endless rule can skip a year, but a list that does so is incomplete.
+        if let Some(first) = years.keys().next().filter(|_| !self.last_listed.is_empty()) {
+            let coming = date_of(self.today).year().max(*first)..=end.year();
+            let coming = coming.filter(|year| *year <= date_of(self.through).year());
+            for year in coming.filter(|year| !years.contains_key(year)) {
+                self.report.refuse(&year.to_string(), &format!("a year has no dates; {advice}"));
+            }
+        }
     }
 
-    pub(super) fn render(self) -> Result<Rendered, Failure> {
+    pub(super) fn render(mut self) -> Result<Rendered, Failure> {
         if let Some(column) = self.unknown_columns.first() {
             return Err(Failure::usage(format!("--where: no file has the column {column:?}"))
                 .hint("use a column's header or its number from 1, or type for iCalendar events"));
         }
         let (args, end) = (self.args, self.covers_until());
         let period = format!("from {} through {}", date_of(self.from), date_of(self.through));
-        let mut messages: Vec<_> =
-            self.messages(Level::Note).chain(self.messages(Level::Warning)).collect();
-        let unmatched = self.unmatched.iter();
-        messages.extend(
-            unmatched.map(|(flag, it)| format!("warning: --{flag} {it:?} matches nothing")),
-        );
         if self.dates.is_empty() && self.windows.is_empty() {
             // An empty calendar would open every holiday, and `troubles` would never warn.
+            let mut messages = self.report.check()?;
             messages.insert(0, format!("the input closes no day or time {period}"));
-            messages.extend(self.messages(Level::Advice));
             return Err(Failure::usage(messages.join("\n"))
                 .hint("use a current file, or change --from, --through, --only or --exclude"));
         }
         let covers_until = args.covers_until.clone().or(end.map(|day| day.to_string()));
         let covers_until = covers_until.unwrap_or_default();
-        if let Some(end) =
-            end.filter(|end| day_of(*end) < self.today && args.covers_until.is_none())
-        {
-            let advice = "use a current file, or set --covers-until if no holiday is missing";
-            messages.push(format!("warning: the dates ran out after {end}; {advice}"));
-        }
         let dates =
             self.dates.iter().map(|(date, through, name)| DateDraft { date, through, name });
         let draft = CalendarDraft {
@@ -284,14 +281,17 @@ impl<'a> Closures<'a> {
         };
         let checked = draft.check(self.now)?;
         let runs_out = checked.runs_out_after();
-        let warnings = messages.iter().filter(|it| it.starts_with("warning")).map(|it| comment(it));
-        let header = comment("Written by `dtask calendar import`.") + &warnings.collect::<String>();
+        let years = review::years(&checked, date_of(self.from)..=date_of(self.through));
+        self.review_years(&years, end);
+        let mut messages = self.report.check()?;
 
         let names = self.dates.iter().map(|(_, _, name)| name.as_str());
         let names = names.chain(self.windows.iter().map(|window| &*window.name));
         let names: BTreeSet<_> = names.filter(|it| !it.is_empty()).map(str::to_owned).collect();
         messages.extend((!names.is_empty()).then(|| format!("note: closed: {}", listed(&names))));
-        messages.extend(self.advice(&checked));
+        let counts = years.iter().map(|(year, it)| format!("{} in {year}", it.working_days));
+        let counts = counts.take(YEARS_MAX).reduce(|all, next| format!("{all}, {next}"));
+        messages.extend(counts.map(|it| format!("note: closed working weekdays: {it}")));
         messages.push(format!(
             "wrote {} and {} {period}{}",
             counted(checked.day_count(), "closed day"),
@@ -314,6 +314,7 @@ impl<'a> Closures<'a> {
             covers_until,
             ..Default::default()
         };
+        let header = comment("Written by `dtask calendar import`.");
         Ok(Rendered { file: header + &crate::files::calendar::document(&calendar)?, messages })
     }
 }
@@ -323,9 +324,7 @@ fn check_count(name: &str, count: usize, max: usize, what: &str) -> Result<(), S
     (count <= max).then_some(()).ok_or_else(message)
 }
 
-fn listed(labels: &BTreeSet<String>) -> String {
-    let mut shown: Vec<_> = labels.iter().take(LABELS_MAX).cloned().collect();
-    shown
-        .extend((labels.len() > LABELS_MAX).then(|| format!("{} more", labels.len() - LABELS_MAX)));
-    shown.join("; ")
+fn contains(name: &str, pattern: &str) -> bool {
+    let fold = |text: &str| text.to_lowercase().replace('’', "'");
+    fold(name).contains(&fold(pattern))
 }

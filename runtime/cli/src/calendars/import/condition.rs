@@ -7,6 +7,8 @@ use std::str::FromStr;
 pub(super) struct Condition {
     pub column: String,
     pub value: String,
+    /// The condition as it was given.
+    pub text: String,
 }
 
 impl FromStr for Condition {
@@ -14,11 +16,17 @@ impl FromStr for Condition {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (column, value) = text.split_once('=').ok_or("write it as COLUMN=VALUE")?;
-        Ok(Self { column: fold(column), value: fold(value) })
+        Ok(Self { column: fold(column), value: fold(value), text: text.to_owned() })
     }
 }
 
 /// The form in which the names and values of columns are compared.
 pub(super) fn fold(text: &str) -> String {
     text.trim().to_lowercase()
+}
+
+/// Whether the text is one of the words, which `|` separates.
+pub(super) fn is_in(words: &str, text: &str) -> bool {
+    let text = fold(text);
+    words.split('|').any(|word| word == text)
 }

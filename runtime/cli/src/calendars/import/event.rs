@@ -9,18 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use calcard::common::PartialDateTime;
 use calcard::icalendar::timezone::TzResolver;
 use calcard::icalendar::{
-    ICalendar, ICalendarComponent as Component, ICalendarComponentType, ICalendarDuration,
-    ICalendarEntry, ICalendarFrequency as Frequency, ICalendarParameterName, ICalendarPeriod,
-    ICalendarProperty as Property, ICalendarRecurrenceRule as Rule, ICalendarValue as Value,
+    ICalendar, ICalendarComponent as Component, ICalendarDuration, ICalendarEntry,
+    ICalendarFrequency as Frequency, ICalendarPeriod, ICalendarProperty as Property,
+    ICalendarRecurrenceRule as Rule, ICalendarValue as Value,
 };
 use dtask_core::spec::zone;
 use jiff::tz::{Offset, TimeZone};
 
 use super::closures::Closures;
+use super::rule::{day_values, easter, expand, is_supported};
 use super::{DAY_SECONDS, date_of, day_of, printable};
 
-/// Limits the time for each day of a rule. Published rules have fewer than 20 values.
-const RULE_VALUES_MAX: usize = 64;
 /// `calcard` searches up to the year 10,000 for a rule that never matches.
 const FRUITLESS_DAYS: i64 = 3_000_000;
 /// A rule without a match in this many further days is taken to have none.
@@ -35,6 +34,8 @@ pub(super) struct Zones<'a> {
     aliases: TzResolver<&'a str>,
     /// The zone of times that have none.
     default: TimeZone,
+    /// Neither the file nor `--timezone` names the default zone, so it is this machine's.
+    is_guessed: bool,
     /// The zone in which a time in UTC can be midnight. It is never this machine's.
     home: Option<TimeZone>,
     /// The file or the options show that the events are freezes, and not holidays.
@@ -72,11 +73,15 @@ pub(super) struct Event<'a> {
     is_all_day: bool,
     /// Outlook marks the event as all-day.
     is_marked: bool,
+    is_freeze: bool,
+    is_zone_guessed: bool,
     /// The zone in which an occurrence from midnight to midnight closes dates.
     home: Option<TimeZone>,
     length: Length,
     /// Each rule with the last local time of its UNTIL.
     rules: Vec<(&'a Rule, Option<i64>)>,
+    /// The days after Easter, for each rule that follows it.
+    easter: Vec<i64>,
     /// The occurrences of DTSTART and RDATE, by their local time.
     listed: BTreeMap<i64, Length>,
     excluded_days: BTreeSet<i64>,
@@ -89,9 +94,10 @@ impl<'a> Zones<'a> {
         let named = zone::find("", named).ok().filter(|_| closures.args.timezone.is_none());
         let given = closures.args.timezone.as_ref().map(|_| closures.zone.clone());
         let home = given.or_else(|| named.clone().filter(|zone| *zone != TimeZone::UTC));
+        let is_guessed = home.is_none() && named.is_none();
         let default = named.unwrap_or_else(|| closures.zone.clone());
         let are_freezes = closures.args.weekdays == ["mon-sun"];
-        Self { aliases: calendar.build_tz_resolver(), default, home, are_freezes }
+        Self { aliases: calendar.build_tz_resolver(), default, is_guessed, home, are_freezes }
     }
 
     /// The Unix time of the occurrence that an event replaces in its series.
@@ -121,7 +127,8 @@ impl<'a> Zones<'a> {
             let zone = self.known(id).or_else(given);
             let id = printable(id);
             let zone = zone.ok_or(format!("the time zone {id:?} is unknown (pass --timezone)"))?;
-            closures.note(&format!("{id} as {}", zone::canonical_name(&zone)), "time zones read");
+            let label = format!("{id} as {}", zone::canonical_name(&zone));
+            closures.report.note(&label, "time zones read");
             Ok(zone)
         })
     }
@@ -184,8 +191,6 @@ impl<'a> Event<'a> {
         } else if is_all_day {
             let days = ((on_clock + DAY_SECONDS - 1) / DAY_SECONDS).max(1);
             length = Length { days, seconds: 0 };
-        } else if start.zone.is_none() && !is_marked {
-            closures.note(name, &format!("times read in {}", zone::canonical_name(&zone)));
         }
         let home = if zones.are_freezes {
             // A freeze has the same instants for all schedules, unless --timezone asks for dates.
@@ -206,23 +211,20 @@ impl<'a> Event<'a> {
             zone,
             is_all_day,
             is_marked,
+            is_freeze: zones.are_freezes,
+            is_zone_guessed: start.zone.is_none() && zones.is_guessed,
             home,
             length,
             rules: Vec::new(),
+            easter: Vec::new(),
             listed: BTreeMap::from([(start.local, length)]),
             excluded_days: BTreeSet::new(),
             excluded_times: BTreeSet::new(),
         };
-        match event.property(&Property::RecurrenceId) {
-            Some(id) if id.has_parameter(&ICalendarParameterName::Range) => {
-                closures.warn(name, "a change to all later occurrences was applied to only one");
-            }
-            Some(_) => {}
-            None => {
-                for entry in event.entries.iter().chain(replaced.iter().copied()) {
-                    for value in entry.values.iter().filter(|it| it.as_text() != Some("")) {
-                        parsed.add_recurrence(entry, value, zones, closures)?;
-                    }
+        if event.property(&Property::RecurrenceId).is_none() {
+            for entry in event.entries.iter().chain(replaced.iter().copied()) {
+                for value in entry.values.iter().filter(|it| it.as_text() != Some("")) {
+                    parsed.add_recurrence(entry, value, zones, closures)?;
                 }
             }
         }
@@ -248,7 +250,10 @@ impl<'a> Event<'a> {
                 self.rules.push((rule, until));
             }
             (Property::Rrule | Property::Exrule, _) => {
-                return Err(format!("its {} is invalid or not supported", entry.name.as_str()));
+                let days = value.as_text().filter(|_| entry.name == Property::Rrule);
+                let unsupported =
+                    || format!("its {} is invalid or not supported", entry.name.as_str());
+                self.easter.push(days.and_then(|it| it.parse().ok()).ok_or_else(unsupported)?);
             }
             (Property::Rdate, Value::Period(period)) if !self.is_all_day => {
                 let (start, length) = match period {
@@ -304,7 +309,15 @@ impl<'a> Event<'a> {
         closures: &mut Closures<'_>,
     ) -> Result<Option<bool>, String> {
         let horizon = (closures.through + 1) * DAY_SECONDS - 1;
-        let mut continues = false;
+        let mut continues = !self.easter.is_empty();
+        for days in std::mem::take(&mut self.easter) {
+            closures.spend((horizon - self.start) / DAY_SECONDS)?;
+            let (first, time) =
+                (self.start.div_euclid(DAY_SECONDS), self.start.rem_euclid(DAY_SECONDS));
+            let years = date_of(first).year()..=date_of(closures.through).year();
+            let days = years.map(|year| easter(year) + days).filter(|day| *day >= first);
+            self.listed.extend(days.map(|day| (day * DAY_SECONDS + time, self.length)));
+        }
         for (rule, until) in std::mem::take(&mut self.rules) {
             let end = until.map_or(horizon, |until| until.min(horizon));
             closures.spend((end - self.start) / DAY_SECONDS)?;
@@ -352,7 +365,7 @@ impl<'a> Event<'a> {
             return closures.close_yearly(date, date, self.name);
         }
         let Some(continues) = self.expand_rules(closures)? else {
-            closures.warn(self.name, "not carried over, because its RRULE is invalid");
+            closures.report.lose(self.name, "its RRULE is invalid");
             return Ok(());
         };
         for (&start, &Length { days, seconds }) in &self.listed {
@@ -375,7 +388,7 @@ impl<'a> Event<'a> {
                     closures.lists(first);
                 }
                 if !self.is_all_day && closures.admits(first, last) {
-                    closures.note(self.name, "whole days in a time zone became dates");
+                    closures.report.note(self.name, "whole days in a time zone became dates");
                 }
                 closures.close_days(first, last, self.name)?;
             } else if closures.admits(day, day + days + seconds / DAY_SECONDS + 1) {
@@ -387,15 +400,16 @@ impl<'a> Event<'a> {
         Ok(())
     }
 
-    /// Warns if a window seems to be a holiday: it has whole days, give or take an hour.
+    /// Doubts a window that seems to be a holiday: it has whole days, give or take an hour.
     fn review_window(&self, seconds: i64, closures: &mut Closures<'_>) {
         let stretched = seconds + 3600;
-        if self.is_marked {
-            closures.warn(self.name, "all-day events that do not start at midnight became windows");
-        } else if stretched >= DAY_SECONDS && stretched % DAY_SECONDS <= 2 * 3600 {
+        let has_days = stretched >= DAY_SECONDS && stretched % DAY_SECONDS <= 2 * 3600;
+        if self.is_zone_guessed {
+            closures.report.refuse(self.name, "times have no zone; pass --timezone for");
+        } else if (self.is_marked || has_days) && !self.is_freeze {
             let message = "closed as windows, which do not change business days; to close dates, \
                 pass the --timezone in which they start at midnight";
-            closures.advise(self.name, message);
+            closures.report.doubt(self.name, message);
         }
     }
 
@@ -412,6 +426,7 @@ impl<'a> Event<'a> {
             && (rule.freq, rule.interval.unwrap_or(1), rule.count) == (Frequency::Yearly, 1, None)
             && (self.is_all_day, self.length.days, self.listed.len()) == (true, 1, 1)
             && self.excluded_days.is_empty()
+            && self.easter.is_empty()
             && day_of(first) < today + 365
     }
 }
@@ -457,39 +472,6 @@ fn whole_days(start: i64, end: i64) -> Option<(i64, i64)> {
 fn stamp(second: i64) -> jiff::Timestamp {
     let limit = if second < 0 { jiff::Timestamp::MIN } else { jiff::Timestamp::MAX };
     jiff::Timestamp::from_second(second).unwrap_or(limit)
-}
-
-fn day_values(rule: &Rule) -> usize {
-    let Rule { byday, bymonthday, byyearday, byweekno, bymonth, bysetpos, .. } = rule;
-    byday.len()
-        + bymonthday.len()
-        + byyearday.len()
-        + byweekno.len()
-        + bymonth.len()
-        + bysetpos.len()
-}
-
-/// A rule may occur once a day. `calcard` finds no day for a mix such as `BYDAY=MO,1FR`.
-fn is_supported(rule: &Rule) -> bool {
-    rule.freq <= Frequency::Daily
-        && [&rule.byhour, &rule.byminute, &rule.bysecond].iter().all(|list| list.len() <= 1)
-        && rule.byday.iter().all(|day| day.ordwk.is_some() == rule.byday[0].ordwk.is_some())
-        && day_values(rule) <= RULE_VALUES_MAX
-}
-
-/// The local times of a rule from `start` to `end`, or `None` if the rule is invalid.
-fn expand(rule: &Rule, start: i64, end: i64) -> Option<Vec<i64>> {
-    if end <= start {
-        return Some(Vec::new());
-    }
-    let rule = Rule { until: Some(PartialDateTime::from_naive_timestamp(end)), ..rule.clone() };
-    let mut event = Component::new(ICalendarComponentType::VEvent);
-    event.add_property(Property::Dtstart, PartialDateTime::from_naive_timestamp(start));
-    event.add_property(Property::Rrule, Value::RecurrenceRule(Box::new(rule)));
-    let floating = calcard::common::timezone::Tz::Floating;
-    let expanded = ICalendar { components: vec![event] }.expand_dates(floating, usize::MAX);
-    let starts = expanded.events.iter().map(|event| event.start.timestamp());
-    expanded.errors.is_empty().then(|| starts.collect())
 }
 
 /// The first value of a property as text, or nothing.

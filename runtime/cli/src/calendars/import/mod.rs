@@ -1,9 +1,10 @@
 //! `dtask calendar import`: converts iCalendar files and lists of dates into a calendar file for
 //! `dtask apply` (docs/guides/calendar-import.md).
 //!
-//! `ics` and `list` read the two formats, and `event` finds the occurrences of an iCalendar event.
-//! `row` parses the rows of a list, and `table` looks at its columns. `condition` parses `--where`.
-//! `closures` collects the result, and `review` checks that it is plausible. A *day* is a local
+//! `ics` and `list` read the two formats. `event` finds the occurrences of an iCalendar event, and
+//! `rule` expands its rules. `row` parses the rows of a list, and `table` looks at its columns.
+//! `condition` parses `--where`. `closures` collects the result, `review` looks for signs that it
+//! is wrong, and `report` refuses it until the caller has decided each of them. A *day* is a local
 //! date, counted from 1970-01-01.
 
 mod closures;
@@ -11,8 +12,10 @@ mod condition;
 mod event;
 mod ics;
 mod list;
+mod report;
 mod review;
 mod row;
+mod rule;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -45,8 +48,7 @@ pub(crate) struct CalendarImportArgs {
     /// Working weekdays, such as sun-thu or mon,wed,fri [default: mon-fri]
     #[arg(long, value_name = "DAYS", value_delimiter = ',')]
     weekdays: Vec<String>,
-    /// Time zone of event times that have none, or an unknown one [default: the file's zone, or
-    /// else this machine's]
+    /// Time zone of event times that have none, or an unknown one [default: the file's zone]
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
     /// Import only events whose name contains this text, in any case; can be repeated
@@ -62,6 +64,13 @@ pub(crate) struct CalendarImportArgs {
     /// Also import the observances whose name contains this text; can be repeated
     #[arg(long, value_name = "TEXT")]
     observance: Vec<String>,
+    /// Accept that this event or row cannot be imported; can be repeated. The error names each one
+    #[arg(long, value_name = "NAME")]
+    omit: Vec<String>,
+    /// Import this doubtful event, row, column or year as it is; can be repeated. The error names
+    /// each one
+    #[arg(long, value_name = "NAME")]
+    accept: Vec<String>,
     /// First day to import [default: January 1 of last year]
     #[arg(long, value_name = "DATE")]
     from: Option<Date>,
@@ -102,7 +111,7 @@ impl CalendarImportArgs {
         let mut closures = Closures::new(self, local_zone, now)?;
         for file in files {
             let (name, bytes) = file?;
-            closures.start_file(&name);
+            closures.report.file.clone_from(&name);
             read(&bytes, &mut closures)
                 .map_err(|error| Failure::usage(format!("{name}: {error}")))?;
         }

@@ -1,5 +1,5 @@
 //! Looks for signs that a valid file closes the wrong days. A legitimate file can show each of
-//! them, so they only cause warnings.
+//! them, so the caller can accept them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -7,12 +7,24 @@ use std::ops::RangeInclusive;
 use dtask_core::spec::calendars::Calendar;
 use jiff::civil::Date;
 
-/// Few countries have more public holidays on the working weekdays of a year.
-const HOLIDAYS_MAX: usize = 30;
-/// The number of years that one message names.
-const YEARS_MAX: usize = 12;
+use super::condition::is_in;
 
-pub(super) const WORKING_DAYS: &str = "marked as working days; a calendar cannot add working days";
+/// Few countries have more public holidays on the working weekdays of a year.
+pub(super) const HOLIDAYS_MAX: usize = 30;
+/// The number of years that are counted for a date without a year, and that one message names.
+pub(super) const YEARS_MAX: usize = 12;
+/// The number of a column's values that are kept.
+pub(super) const VALUES_MAX: usize = 8;
+
+pub(super) const OBSERVANCES: &str = "marked as observances or optional holidays";
+/// Each of these types is a day off, so a file can mix them.
+const DAYS_OFF: &str = "|holiday|holidays|public|bank|federal|national|statutory|official|legal|\
+                        company|corporate|closed|closure|shutdown|observed|substitute|weekend|\
+                        fixed|movable|gazetted|mandatory";
+/// Holidays that fall on another date each year.
+const MOVABLE: &str = " easter | good friday | ascension | pentecost | whit | eid | lunar |\
+                       corpus christi | diwali | chinese new year | oster| pfingst| pâques |\
+                       karfreitag | monday | spring bank | summer bank | thanksgiving ";
 
 /// Words with which publishers mark a day that is not a full holiday for everyone.
 struct Doubt {
@@ -24,76 +36,83 @@ struct Doubt {
 
 const DOUBTS: [Doubt; 4] = [
     Doubt {
-        reason: WORKING_DAYS,
+        reason: "marked as working days, which a calendar cannot add",
         phrases: " working day | workday | work day | working saturday | working sunday |补班|補班|\
-                  上班| 班 | рабочий день | рабочая суббота | робочий день | munkanap | arbeitstag ",
+                  上班| 班 | рабочий день | рабочая суббота | робочий день | munkanap |\
+                  make up day | arbeitstag | makeup day ",
         unless: " non work| not a work| выходной |不上班|停止上班",
     },
     Doubt {
-        reason: "marked as observances or optional holidays",
-        phrases: " observance | not a public holiday | optional | restricted holiday |\
+        reason: OBSERVANCES,
+        phrases: " observance | observances | not a public holiday | not a holiday | not observed |\
+                  optional | floating | restricted holiday | cancelled | canceled | gedenktag |\
                   facultativo | halloween | valentine| groundhog | april fool| daylight saving",
         unless: " observance of ",
     },
     Doubt {
         reason: "marked as regional holidays",
-        phrases: " regional | local holiday | state holiday | state legal | district holiday |\
-                  provincial | community holiday ",
+        phrases: " regional| régional| local holiday | state holiday | state legal |\
+                  district holiday | provincial | community holiday ",
         unless: "",
     },
     Doubt {
         reason: "marked as shortened days",
-        phrases: " half day | part day | early close | early closing | сокращённый | сокращенный ",
+        phrases: " half day | halfday | 1 2 day | part day | early clos| closes early |\
+                  closing early | closes at | afternoon | halbtag| сокращённый | сокращенный ",
         unless: "",
     },
 ];
 
 /// The reasons to doubt that a day with this name or type is closed.
 pub(super) fn doubts(text: &str) -> impl Iterator<Item = &'static str> + use<> {
-    let words = format!(" {} ", text.to_lowercase().replace(|c: char| !c.is_alphanumeric(), " "));
-    let has = move |phrases: &str| phrases.split_terminator('|').any(|it| words.contains(it));
+    let has = phrases_in(text);
     DOUBTS.iter().filter(move |it| has(it.phrases) && !has(it.unless)).map(|it| it.reason)
 }
 
-/// Counts the closed working weekdays in each year of `period`, and warns about unusual counts.
-pub(super) fn summary(calendar: &Calendar, period: RangeInclusive<Date>) -> Vec<String> {
-    let (mut days, mut years) = (BTreeSet::new(), BTreeSet::new());
-    for closed in calendar.dates().iter().map(|it| it.date) {
-        let own = match closed.year as i16 {
+pub(super) fn is_movable(name: &str) -> bool {
+    phrases_in(name)(MOVABLE)
+}
+
+fn phrases_in(text: &str) -> impl Fn(&str) -> bool + use<> {
+    let words = format!(" {} ", text.to_lowercase().replace(|c: char| !c.is_alphanumeric(), " "));
+    move |phrases: &str| phrases.split_terminator('|').any(|it| words.contains(it))
+}
+
+/// Whether a file has several types of days, of which some may not be days off.
+pub(super) fn are_mixed(types: &BTreeSet<String>) -> bool {
+    let is_off = |it: &String| it.split([' ', '_', ',']).all(|word| is_in(DAYS_OFF, word));
+    types.len() >= VALUES_MAX || types.len() > 1 && !types.iter().all(is_off)
+}
+
+/// The closed days of one year.
+#[derive(Default)]
+pub(super) struct Year {
+    pub days: usize,
+    pub working_days: usize,
+    /// The working days that do not continue a closure of the same name.
+    pub holidays: usize,
+}
+
+/// Counts the closed days in each year of `period` that has any.
+pub(super) fn years(calendar: &Calendar, period: RangeInclusive<Date>) -> BTreeMap<i16, Year> {
+    let mut names = BTreeMap::new();
+    for closed in calendar.dates() {
+        let own = match closed.date.year as i16 {
             0 => period.start().year()..=period.end().year(),
             year => year..=year,
         };
-        let own = own.take(YEARS_MAX);
-        let dates = own.filter_map(|it| Date::new(it, closed.month as i8, closed.day as i8).ok());
-        for date in dates.filter(|date| period.contains(date)) {
-            years.insert(date.year());
-            if calendar.weekdays >> date.weekday().to_monday_zero_offset() & 1 == 1 {
-                days.insert(date);
-            }
-        }
+        let (month, day) = (closed.date.month as i8, closed.date.day as i8);
+        let dates = own.take(YEARS_MAX).filter_map(|year| Date::new(year, month, day).ok());
+        names.extend(dates.filter(|date| period.contains(date)).map(|date| (date, &closed.name)));
     }
-    let (Some(&first), Some(&last)) = (years.first(), years.last()) else { return Vec::new() };
-    let mut counts: BTreeMap<_, _> = (first..=last).map(|year| (year, 0)).collect();
-    days.iter().for_each(|day| *counts.entry(day.year()).or_default() += 1);
-
-    let shown = |items: Vec<String>| {
-        let rest = if items.len() > YEARS_MAX { " and later" } else { "" };
-        (!items.is_empty()).then(|| items[..items.len().min(YEARS_MAX)].join(", ") + rest)
-    };
-    let from = |least: usize| {
-        let counts = counts.iter().filter(|(_, count)| **count >= least);
-        shown(counts.map(|(year, count)| format!("{count} in {year}")).collect())
-    };
-    let empty = counts.keys().filter(|year| days.is_empty() || !years.contains(*year));
-    let empty = shown(empty.map(ToString::to_string).collect()).map(|years| {
-        format!("warning: no working weekday is closed in {years}; check the dates and --weekdays")
-    });
-    let many = from(HOLIDAYS_MAX + 1).map(|counts| {
-        format!(
-            "warning: more than {HOLIDAYS_MAX} working weekdays a year are closed ({counts}); if \
-             some are not holidays, select days with --only, --exclude or --where"
-        )
-    });
-    let all = from(0).map(|counts| format!("note: closed working weekdays: {counts}"));
-    [all, empty, many].into_iter().flatten().collect()
+    let mut years = BTreeMap::<i16, Year>::new();
+    for (date, name) in &names {
+        let is_working = calendar.weekdays >> date.weekday().to_monday_zero_offset() & 1 == 1;
+        let continues = date.yesterday().is_ok_and(|day| names.get(&day) == Some(name));
+        let year = years.entry(date.year()).or_default();
+        year.days += 1;
+        year.working_days += usize::from(is_working);
+        year.holidays += usize::from(is_working && !continues);
+    }
+    years
 }

@@ -6,6 +6,7 @@ use clap::ValueEnum;
 use dtask_core::spec::calendars::WEEKDAYS;
 use jiff::civil::Date;
 
+use super::condition::is_in;
 use super::{one_line, printable};
 
 const MONTHS: [&str; 12] = [
@@ -55,12 +56,15 @@ pub(super) struct Line {
     pub separators: Vec<char>,
 }
 
+pub(super) fn is_comment(line: &str) -> bool {
+    line.trim_start_matches([' ', '\t', '"']).starts_with('#')
+}
+
 /// The rows of a file, without its comments.
 pub(super) fn lines(text: &str) -> impl Iterator<Item = Result<Line, String>> {
     let mut lines = text.lines().zip(1_u32..);
     std::iter::from_fn(move || {
-        let (line, number) =
-            lines.find(|(line, _)| !line.trim_start_matches([' ', '\t', '"']).starts_with('#'))?;
+        let (line, number) = lines.find(|(line, _)| !is_comment(line))?;
         let line = split(line, number, &mut lines.by_ref().map(|(line, _)| line));
         Some(line.map_err(|error| format!("line {number}: {error}")))
     })
@@ -175,7 +179,8 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// Whether the row's text has a further date, such as one in brackets or without a year.
+    /// Whether the row's text has a further date, such as one in brackets or without a year. A
+    /// date in a comment does not count.
     pub(super) fn has_unread_date(&self, line: &Line, header: &[String]) -> bool {
         let mut later = header.iter().zip(&line.cells).skip(self.column + 1);
         let year = self.dates.first().map_or(EVERY_YEAR, |day| day.year());
@@ -185,14 +190,14 @@ impl Row {
         };
         later.any(|(title, cell)| names_an_end(title) && starts_like_a_date(cell))
             || line.cells.iter().any(is_other_day)
-            || mentions_a_date(&self.name)
+            || mentions_a_date(&self.name, &self.dates) && !line.cells[0].contains(" # ")
     }
 
-    /// Whether the row names weekdays, but not that of any of its dates.
+    /// Whether the row names weekdays, but not that of any of its dates. A yearly date has none.
     pub(super) fn has_wrong_weekday(&self) -> bool {
         let fits = |date: &Date| {
             let weekday = date.weekday().to_monday_zero_offset() as usize;
-            date.year() == EVERY_YEAR || self.weekdays.contains(&weekday)
+            date.year() != EVERY_YEAR && self.weekdays.contains(&weekday)
         };
         !self.weekdays.is_empty() && !self.dates.iter().any(fits)
     }
@@ -240,7 +245,8 @@ fn words(cell: &str) -> Vec<&str> {
 }
 
 pub(super) fn row(cells: &[String], order: &Order) -> Result<Row, String> {
-    let (mut dates, mut texts, mut is_joined, mut column) = (Vec::new(), Vec::new(), false, 0);
+    let (mut dates, mut texts, mut is_joined, mut column) =
+        (Vec::<Date>::new(), Vec::new(), false, 0);
     let (mut first_column, mut is_comment, mut weekdays) = (None, false, Vec::new());
     for (index, cell) in cells.iter().enumerate() {
         let words = words(cell);
@@ -260,10 +266,18 @@ pub(super) fn row(cells: &[String], order: &Order) -> Result<Row, String> {
             if let Some((date, _)) = found {
                 weekdays.extend(text.iter().filter_map(|word| weekday(word)));
                 text.retain(|word| !is_weekday(word));
-                is_joined |= !dates.is_empty() && text.pop_if(|it| is_range_word(it)).is_some();
-                dates.push(date);
+                let has_word = !dates.is_empty() && text.pop_if(|it| is_range_word(it)).is_some();
+                // A row can repeat a date, with or without its year.
+                let known = dates.iter().position(|it| is_same_day(*it, date));
+                match known {
+                    Some(known) => dates[known] = date.max(dates[known]),
+                    None => dates.push(date),
+                }
+                is_joined |= has_word && known.is_none();
                 first_column.get_or_insert(index);
-                column = index;
+                if known.is_none_or(|known| known + 1 == dates.len()) {
+                    column = index;
+                }
             } else if !is_time || dates.is_empty() {
                 text.push(word);
             } else if !word.trim_matches(['0', ':', '.']).is_empty() {
@@ -294,22 +308,33 @@ pub(super) fn row(cells: &[String], order: &Order) -> Result<Row, String> {
     })
 }
 
-/// Whether a title or a name contains a date with a year.
-pub(super) fn mentions_a_date(text: &str) -> bool {
+fn is_same_day(one: Date, two: Date) -> bool {
+    let is_yearly = one.year() == EVERY_YEAR || two.year() == EVERY_YEAR;
+    one == two || is_yearly && (one.month(), one.day()) == (two.month(), two.day())
+}
+
+/// Whether a title or a name contains a date with a year, other than the `known` ones.
+pub(super) fn mentions_a_date(text: &str, known: &[Date]) -> bool {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"-/.".contains(c));
     let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
     let texts =
         words.iter().map(|it| (*it).to_owned()).chain(words.windows(3).map(|it| it.join(" ")));
     texts.filter(|text| text.split(|c: char| !c.is_ascii_digit()).any(|it| it.len() >= 4)).any(
         |text| {
-            [DateOrder::Dmy, DateOrder::Mdy].into_iter().any(|order| {
-                matches!(
-                    date(&text, &Order { given: Some(order), ..Order::default() }),
-                    Ok(Some(_))
-                )
-            })
+            let read =
+                |order| date(&text, &Order { given: Some(order), ..Order::default() }).ok()?;
+            let dates = [DateOrder::Dmy, DateOrder::Mdy].map(read);
+            dates != [None; 2] && !dates.iter().flatten().any(|it| known.contains(it))
         },
     )
+}
+
+pub(super) fn mentions_a_year(text: &str) -> bool {
+    text.split(|c: char| !c.is_ascii_digit()).any(|number| year(number).is_some())
+}
+
+pub(super) fn year(text: &str) -> Option<i16> {
+    text.trim().parse().ok().filter(|year| (1900..3000).contains(year))
 }
 
 /// Whether a text has a month's name next to the number of a day.
@@ -351,6 +376,9 @@ fn date(text: &str, order: &Order) -> Result<Option<Date>, String> {
         (Some(&[all]), None) if text.len() == 8 => (all / 10_000, all / 100 % 100, all % 100),
         (Some(&[month, day]), None) if text.len() == 5 && text.contains('-') => match order {
             Some(DateOrder::Dmy) => (0, day, month),
+            None if shown == Some(DateOrder::Dmy) && day <= 12 && day != month => {
+                return Err(ambiguous());
+            }
             Some(DateOrder::Mdy) | None => (0, month, day),
         },
         (Some(&[year, month, day]), _) if parts[0].len() == 4 && year >= 100 => (year, month, day),
@@ -382,10 +410,13 @@ fn date(text: &str, order: &Order) -> Result<Option<Date>, String> {
 }
 
 /// Whether a header's cell names the last day of a range. A cell with digits is a title.
-fn names_an_end(cell: &str) -> bool {
-    let mut words = cell.split(|c: char| !c.is_alphabetic());
-    ["last day", "last date"].iter().any(|it| cell.trim().eq_ignore_ascii_case(it))
-        || words.any(is_range_word) && !cell.contains(|c: char| c.is_ascii_digit())
+pub(super) fn names_an_end(cell: &str) -> bool {
+    let words = || cell.split(|c: char| !c.is_alphabetic());
+    // `Moved to` names another day.
+    let is_plain = words().all(|word| is_in("|to|date|day|valid|closed|holiday|inclusive", word));
+    let is_end = |word: &str| is_range_word(word) && (is_plain || !is_in("to", word));
+    is_in("last day|last date", cell)
+        || words().any(is_end) && !cell.contains(|c: char| c.is_ascii_digit())
 }
 
 fn starts_with_digit(text: &str) -> bool {

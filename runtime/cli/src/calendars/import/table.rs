@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::civil::{Date, Weekday};
 
 use super::closures::Closures;
-use super::condition::{Condition, fold};
-use super::row::{Line, mentions_a_date, mentions_a_day, starts_like_a_date};
+use super::condition::{Condition, fold, is_in};
+use super::row::{Line, mentions_a_date, mentions_a_day, names_an_end, starts_like_a_date};
 use super::{day_of, printable, review};
 
 /// A list with a row for this many days of one year has all days, or with a flag all weekdays.
@@ -17,14 +17,20 @@ const ALL_WEEKDAYS: usize = 240;
 const MONTH: usize = 28;
 /// A column with more values is not a flag.
 const FLAG_VALUES_MAX: usize = 3;
+/// This many ranges of two days, and no single day, suggest that a range ends on an open day.
+const TWO_DAY_ROWS: usize = 3;
 /// Limits the time for each row. Later columns are not checked for flags.
 const COLUMNS_MAX: usize = 64;
 const YES: &str = "1|x|y|yes|true|是|ja|oui|sí|si|sim|да";
 const NO: &str = "0|n|no|false|否|nein|non|não|нет|open|work|working|workday|working day|weekday";
 const REGIONS: &str = "state|states|region|regions|zone|zones|country|province|jurisdiction|\
-                       division|country code|countrycode|canton|bundesland|uf|estado|applicable to";
+                       division|country code|countrycode|canton|bundesland|uf|estado|\
+                       applicable to|subdivision|subdivisions|county|counties|location|\
+                       locations|office|site|city|country_code|state_code|market|exchange";
+const TYPES: &str = "type|types|holiday type|holiday_type|holidaytype|day type|day_type|\
+                     category|kind|status|typ|tipo";
+const DATES: &str = "day|dates|start|from|datum|fecha|data";
 const LENGTHS: &str = "days|duration|length|number of days";
-const DOUBTFUL_TITLES: &str = "skipped as titles, but may be holidays with an unreadable date";
 const NO_DATE: &str = "|tba|tbc|tbd|n/a|?|-";
 
 pub(super) struct Table {
@@ -39,6 +45,7 @@ pub(super) struct Table {
     days: BTreeMap<i16, BTreeSet<Date>>,
     first_name: Option<String>,
     has_names: bool,
+    two_day_rows: usize,
     omitted_weekends: BTreeSet<Date>,
 }
 
@@ -57,7 +64,12 @@ impl Table {
         let column = first.separators[..date_cell].iter().filter(|it| **it == separator).count();
         let width = first.columns(separator).len();
         let (mut header, mut headers, mut below) = (None, Vec::new(), Vec::new());
-        for title in titles.iter().rev() {
+        let mut doubtful = BTreeSet::new();
+        // The rows above a header that names the date column are titles, whatever they contain.
+        let names_dates = |it: &String| is_in(DATES, it) || fold(it).ends_with("date");
+        let top =
+            titles.iter().position(|it| it.columns(separator).get(column).is_some_and(names_dates));
+        for title in titles[top.unwrap_or(0)..].iter().rev() {
             let cells = title.columns(separator);
             let label = printable(&title.cells.join(" "));
             let filled = cells.iter().filter(|it| !it.is_empty()).count();
@@ -82,24 +94,32 @@ impl Table {
             let has_month = cell.split(' ').any(|word| mentions_a_day(&format!("1 {word}")));
             if is_row && !is_header
                 || has_month
-                || mentions_a_date(&label)
+                || mentions_a_date(&label, &[])
                 || mentions_a_day(&label)
             {
-                closures.advise(&label, DOUBTFUL_TITLES);
+                doubtful.insert((title.number, label.clone()));
             }
             if is_header {
-                headers.push(label);
+                headers.push((title.number, label));
                 header.get_or_insert(cells);
             } else if header.is_none() {
-                below.push(label);
+                below.push((title.number, label));
             }
         }
         // A table has one header, and its rows follow directly.
         if header.is_some() {
-            below.iter().for_each(|label| closures.advise(label, DOUBTFUL_TITLES));
+            doubtful.extend(below);
         }
         if headers.len() > 1 {
-            headers.iter().for_each(|label| closures.advise(label, DOUBTFUL_TITLES));
+            doubtful.extend(headers);
+        }
+        for (number, label) in doubtful {
+            let is_header = top.is_some_and(|top| titles[top].number == number);
+            if !is_header && closures.selects(&label, false, |_| None) {
+                closures.report.line = Some(number);
+                closures.report.lose(&label, "it has no readable date, but may be a holiday");
+                closures.report.line = None;
+            }
         }
         Ok(Self {
             separator,
@@ -109,20 +129,21 @@ impl Table {
             days: BTreeMap::new(),
             first_name: None,
             has_names: false,
+            two_day_rows: 0,
             omitted_weekends: BTreeSet::new(),
         })
     }
 
-    /// Whether the options select a row. `day` is its date, unless it has a range. Fails when the
-    /// selected rows turn out to be all days of a year.
+    /// Whether the options select a row. Fails when the selected rows turn out to be all days of a
+    /// year.
     pub(super) fn selects(
         &mut self,
         line: &Line,
         name: &str,
-        day: Option<Date>,
+        (first, last): (Date, Date),
         closures: &mut Closures<'_>,
     ) -> Result<bool, String> {
-        let cells = line.columns(self.separator);
+        let (cells, day) = (line.columns(self.separator), (first == last).then_some(first));
         self.width = self.width.max(cells.len());
         let has = |it: &Condition| {
             let named = self.header.iter().position(|name| fold(name) == it.column);
@@ -130,16 +151,15 @@ impl Table {
             let index = named.or(numbered.filter(|index| *index < self.width))?;
             Some(fold(cells.get(index).map_or("", String::as_str)) == it.value)
         };
-        if !closures.meets_conditions(name, has) {
+        if !closures.selects(name, false, has) {
             self.omitted_weekends.extend(day.filter(is_weekend));
             return Ok(false);
-        } else if !closures.selects(name, false) {
-            return Ok(false);
         }
+        self.two_day_rows += usize::from(day_of(last) - day_of(first) == 1);
         self.values.resize(self.values.len().max(cells.len()).min(COLUMNS_MAX), BTreeSet::new());
         let cells = cells.iter().map(String::as_str).chain(std::iter::repeat(""));
         for (values, cell) in self.values.iter_mut().zip(cells) {
-            if values.len() <= FLAG_VALUES_MAX {
+            if values.len() < review::VALUES_MAX {
                 values.insert(fold(cell));
             }
         }
@@ -150,70 +170,75 @@ impl Table {
         if count < ALL_WEEKDAYS || !closures.args.conditions.is_empty() {
             return Ok(true);
         }
-        let flag = self.values.iter().position(is_flag).map(|index| self.option(index));
+        let flag = self.values.iter().position(is_flag);
         if flag.is_none() && !(self.has_names && count >= ALL_DAYS) {
             return Ok(true);
         }
         Err(format!(
             "it has rows for most days of {}, and each row would close its day; select the \
-             holidays by a column, such as with {}",
+             holidays by a column, such as with --where '{}=VALUE'",
             day.year(),
-            flag.as_deref().unwrap_or("--where COLUMN=VALUE")
+            flag.map_or("COLUMN".to_owned(), |index| self.name(index))
         ))
     }
 
-    /// Warns about columns that seem to say which rows apply.
+    /// Whether a column gives a row another number of days than 1.
+    pub(super) fn has_length(&self, line: &Line) -> bool {
+        let is_other = |cell: &str| {
+            let number = cell.split(' ').next().unwrap_or_default().replace(',', ".");
+            number.parse::<f32>().is_ok_and(|days| days != 1.0)
+        };
+        let mut cells = self.header.iter().zip(line.columns(self.separator));
+        cells.any(|(name, cell)| is_in(LENGTHS, name) && is_other(&cell))
+    }
+
+    /// Doubts the columns that seem to say which rows apply, and a table of other days.
     pub(super) fn finish(self, closures: &mut Closures<'_>) {
-        let is_selected = !(closures.args.only.is_empty() && closures.args.conditions.is_empty());
         for (index, values) in self.values.iter().enumerate() {
-            let name = self.header.get(index).map_or("", String::as_str);
-            if is_flag(values) || values.len() > 1 && !is_selected && is_in(REGIONS, name) {
-                let message = "rows are closed whatever their flag or region; to select some, pass";
-                closures.advise(&self.option(index), message);
-            } else if is_in(LENGTHS, name) && values.iter().any(|it| is_several(it)) {
-                let message = "a length does not extend a row's date; write ranges instead of";
-                closures.advise(&printable(name), message);
+            let name = self.name(index);
+            let selects = is_flag(values)
+                || is_in(REGIONS, &name) && values.len() > 1
+                || is_in(TYPES, &name) && review::are_mixed(values);
+            if selects && !closures.selects_by(&(index + 1).to_string()) {
+                closures.review_column(&name, values);
             }
+        }
+        if self.two_day_rows >= TWO_DAY_ROWS
+            && self.days.is_empty()
+            && let Some(end) = self.header.iter().find(|it| names_an_end(it))
+        {
+            let message = "no row has a single day, so the first open day may be in the column";
+            closures.report.doubt(&printable(end), message);
         }
         let days: Vec<_> = self.days.into_values().flatten().collect();
         let is_daily = |run: &&[Date]| day_of(run[MONTH - 1]) - day_of(run[0]) < MONTH as i64;
         if let Some(run) = days.windows(MONTH).find(is_daily).filter(|_| self.has_names) {
-            let message =
-                "each row closes its day (see --where), and it has one for every day from";
-            closures.advise(&run[0].to_string(), message);
+            let message = "each row closes its day, and there is one for every day from";
+            closures.report.doubt(&run[0].to_string(), message);
         }
         // A table that closes the weekends around an omitted day marks it as a working day.
         let closed: BTreeSet<_> = days.into_iter().filter(is_weekend).map(day_of).collect();
-        let message = format!("weekend days are {}", review::WORKING_DAYS);
         for date in self.omitted_weekends {
             let day = day_of(date);
-            if !closed.contains(&day) && closed.range(day - 14..=day + 14).count() > 4 {
-                closures.advise(&date.to_string(), &message);
+            if !closed.contains(&day)
+                && closed.range(day - 14..=day + 14).count() > 4
+                && (closures.from..=closures.through).contains(&day)
+            {
+                closures.report.lose(&date.to_string(), "a calendar cannot add working days");
             }
         }
     }
 
-    /// The option that selects by a column, with the column's values.
-    fn option(&self, index: usize) -> String {
+    /// A column's header, or else its number.
+    fn name(&self, index: usize) -> String {
         let name = self.header.get(index).map(|it| printable(it)).filter(|it| !it.is_empty());
-        let name = name.unwrap_or_else(|| (index + 1).to_string());
-        let values: Vec<_> = self.values[index].iter().map(|it| printable(it)).collect();
-        format!("--where '{name}=VALUE', where the values include {values:?}")
+        name.unwrap_or_else(|| (index + 1).to_string())
     }
-}
-
-fn is_in(words: &str, text: &str) -> bool {
-    let text = fold(text);
-    words.split('|').any(|word| word == text)
 }
 
 fn is_flag(values: &BTreeSet<String>) -> bool {
     let has = |words| values.iter().any(|value| is_in(words, value));
     (2..=FLAG_VALUES_MAX).contains(&values.len()) && (has(NO) || has(YES) && values.contains(""))
-}
-
-fn is_several(length: &str) -> bool {
-    length.split(' ').next().and_then(|it| it.parse::<u32>().ok()).is_some_and(|count| count > 1)
 }
 
 fn is_weekend(day: &Date) -> bool {

@@ -7,11 +7,6 @@ fn list(flags: &str, text: &str) -> Output {
     import(flags, &[text.as_bytes()]).expect(text)
 }
 
-#[track_caller]
-fn assert_no_warning(output: &Output) {
-    assert!(!output.stderr.contains("warning"), "{}", output.stderr);
-}
-
 /// One row for each of the first `count` days of 2029.
 fn rows(count: i64, row: impl Fn(Date) -> String) -> String {
     (0..count).map(|n| row(date_of(day_of(date(2029, 1, 1)) + n)) + "\n").collect()
@@ -30,43 +25,50 @@ fn table_of_all_days_is_refused_until_a_column_selects_rows() {
         for column in ["off", "3"] {
             let output = list(&format!("--where {column}={yes}"), &table);
             assert_eq!(output.closed, [format!("2029-05-01 a, b, {yes}")]);
-            assert_no_warning(&output);
         }
         assert_refused("--where of=1", &table, "no file has the column \"of\"");
     }
 }
 
 #[test]
-fn short_table_with_a_flag_or_with_regions_gets_a_warning() {
-    for (table, column) in [
-        ("date,holiday\n2027-05-03,yes\n2027-05-04,no", "holiday"),
-        ("2027-05-03,1\n2027-05-04,0", "2"),
-        ("Date,State\n2027-05-03,qld\n2027-05-04,vic", "State"),
+fn table_with_a_flag_regions_or_types_is_refused_until_the_column_is_decided() {
+    for (table, column, value) in [
+        ("date,holiday\n2027-05-03,yes\n2027-05-04,no", "holiday", "yes"),
+        ("2027-05-03,1\n2027-05-04,0", "2", "1"),
+        ("Date,State\n2027-05-03,qld\n2027-05-04,vic", "State", "qld"),
+        ("Date,Type\n2027-05-03,public\n2027-05-04,school", "Type", "public"),
     ] {
-        assert_has(&list("", table).stderr, &["warning", &format!("--where '{column}=")]);
+        let option = format!("--where {column}=");
+        assert_eq!(decided(table, &option, &format!("--accept {column}")).closed.len(), 2);
+        assert_eq!(list(&format!("{option}{value}"), table).closed.len(), 1);
     }
+    let states = "Date,Type,State\n2027-05-03,public,qld\n2027-05-04,public,vic";
+    assert_refused("--where type=public", states, "--accept State");
     let month = rows(31, |day| format!("{day},{}", if day.day() == 1 { "H" } else { "W" }));
-    assert_has(&list("", &month).stderr, &["one for every day from: 2029-01-01"]);
-    assert_no_warning(&list("", "1,2027-05-03,A\n2,2027-05-04,B"));
+    decided(&month, "one for every day from", "--accept 2029-01-01");
+    for text in ["1,2027-05-03,A\n2,2027-05-04,B", "Date,Type\n2027-05-03,Bank\n2027-05-04,Company"]
+    {
+        assert_eq!(list("", text).closed.len(), 2);
+    }
 }
 
 #[test]
-fn implausible_count_is_a_warning_that_leaves_the_file_unchanged() {
-    let shutdown = list("", &rows(84, |day| format!("{day},Shutdown")));
-    assert_has(&shutdown.stderr, &["warning: more than 30", "60 in 2029"]);
-    let weekends = list("", "2027-05-01\n2027-05-02");
-    assert_has(&weekends.stderr, &["warning: no working weekday is closed in 2027"]);
-    let gap = list("", "2027-05-03\n2029-05-03");
-    assert_has(&gap.stderr, &["warning: no working weekday is closed in 2028"]);
-    let window = ["DTSTART:20270701T090000Z | DURATION:PT2H"];
-    assert_has(&events("", &window).stderr, &["warning: the input closes only windows"]);
-    for output in [shutdown, weekends, gap, events("", &window)] {
-        assert!(!output.stdout.contains("warning"), "{}", output.stdout);
+fn implausible_result_is_refused_until_an_option_confirms_it() {
+    let every = |step| {
+        rows(300, |day| format!("{day}")).lines().step_by(step).collect::<Vec<_>>().join("\n")
+    };
+    decided(&every(3), "more than 30 holidays", "--accept 2029");
+    assert_has(&list("", &rows(84, |day| format!("{day},Shutdown"))).stderr, &["60 in 2029"]);
+    let weekends = "2027-05-01\n2027-05-02\n2027-05-08\n2027-05-09\n2027-05-15";
+    for file in [weekends, &ics(&["DTSTART:20270701T090000Z | DURATION:PT2H"])] {
+        decided(file, "no whole day from Monday to Friday", "--weekdays mon-sun");
     }
-    assert_no_warning(&events("--weekdays mon-sun", &window));
+    for gap in ["2027-05-03\n2029-05-03", "2027-05-03\n2072-05-03"] {
+        assert_refused("", gap, "--covers-until: 2028");
+        assert_eq!(list("--covers-until 2027-12-31", gap).covers_until, "2027-12-31");
+    }
     let output = list("--weekdays sun-thu", "2027-05-02\n2027-05-02 Again\n2027-05-07\n05-03");
     assert_has(&output.stderr, &["note: closed working weekdays: 1 in 2026, 2 in 2027"]);
-    assert_no_warning(&output);
 }
 
 #[test]
@@ -89,7 +91,8 @@ fn event_from_midnight_to_midnight_closes_dates() {
     assert_eq!(events("", &[&series]).closed, ["2027-03-28", "2027-04-04"]);
     let in_utc = events("--weekdays mon-sun", &["DTSTART:20270301T000000Z | DURATION:P1D"]);
     assert_eq!(in_utc.closed, ["2027-03-01T00:00:00Z 2027-03-02T00:00:00Z"]);
-    assert_has(&in_utc.stderr, &["warning: file1: closed as windows"]);
+    let holiday = ics(&[ANCHOR, "SUMMARY:A | DTSTART:20270301T230000Z | DURATION:P1D"]);
+    decided(&holiday, "closed as windows", "--accept A");
 }
 
 #[test]
@@ -107,10 +110,12 @@ fn leading_row_with_an_unreadable_date_is_no_title() {
         "Winter,TBD\nSpring,2027-03-22",
         "Winter: 4 January 2027\n2027-03-22 Spring",
     ] {
-        assert_has(&list("", rows).stderr, &["warning: file1: skipped as titles", "Winter"]);
+        assert_refused("", rows, "may be a holiday: Winter");
+        assert_eq!(list("--exclude winter", rows).closed, ["2027-03-22 Spring"]);
     }
-    assert_no_warning(&list("", "Holidays 2027/28,\nName,Date 2027\nSpring,2027-03-22"));
-    assert_eq!(list("", "Name,1st day\nSpring,2027-03-22").closed.len(), 1);
+    decided("Winter,TBD\nSpring,2027-03-22", "(line 1)", "--omit Winter~TBD");
+    assert_eq!(list("", "Holidays 2027/28,\nName,Date 2027\nSpring,2027-03-22").closed.len(), 1);
+    assert_eq!(list("--omit Name~1st~day", "Name,1st day\nSpring,2027-03-22").closed.len(), 1);
     assert_eq!(list("", "Printed,5 Jan\nName,Date\nSpring,2027-03-22").closed.len(), 1);
 }
 
@@ -134,12 +139,12 @@ fn type_of_an_event_tells_observances_and_regional_holidays() {
         "DTSTART:20270304 | SUMMARY:D | DESCRIPTION:Observance of May Day",
     ]);
     let thunderbird = file.replace("Google Inc", "Mozilla.org");
-    let output = list("", &thunderbird);
+    let output = decided(&thunderbird, "regional holidays: C", "--accept C");
     assert_eq!(output.closed, ["2027-03-01 A", "2027-03-03 C", "2027-03-04 D"]);
-    assert_has(&output.stderr, &["--observance): B", "regional", "--where): C"]);
+    assert_has(&output.stderr, &["--observance): B"]);
     assert_eq!(list("--where type=national", &thunderbird).closed, ["2027-03-01 A"]);
     for other in [&file.replace("Google Inc", "Other"), "2027-03-02,B,Observance"] {
-        assert_has(&list("", other).stderr, &["warning: file1: closed, but marked as observances"]);
+        assert_refused("", other, "file1: closed, but marked as observances");
     }
 }
 
@@ -168,7 +173,7 @@ fn json_is_refused_by_name() {
         "From,To\n2027-03-22,24.3.",
         "March 21, March 22, 2027",
     ] {
-        assert_has(&list("", text).stderr, &["warning: file1: only one date"]);
+        assert_refused("", text, "file1: only one date");
     }
 }
 
@@ -183,7 +188,11 @@ fn later_revision_of_a_series_deletes_an_edited_occurrence() {
         ("SEQUENCE:2 | RRULE:FREQ=WEEKLY;COUNT=3;INTERVAL=2", true),
         ("SEQUENCE:1 | RRULE:FREQ=WEEKLY;COUNT=3 | EXDATE:20270308", true),
     ] {
-        let output = events("", &[ANCHOR, edited, &format!("UID:a | DTSTART:20270301 | {series}")]);
+        let file = ics(&[ANCHOR, edited, &format!("UID:a | DTSTART:20270301 | {series}")]);
+        let output = match series.contains("INTERVAL") {
+            true => decided(&file, "moved to other days", "--accept (no~name)"),
+            false => list("", &file),
+        };
         assert_eq!(output.stdout.contains("2027-03-10"), is_closed, "{series}");
     }
     let edited = "UID:a | RECURRENCE-ID;TZID=Europe/Berlin:20270308T100000 | DTSTART:20270310";
@@ -269,20 +278,19 @@ fn quoted_cells_survive_a_byte_order_mark_and_an_open_quote_hides_no_row() {
 }
 
 #[test]
-fn working_weekend_day_gets_a_warning() {
+fn working_weekend_day_is_refused() {
     for name in ["春节 补班", "Working day", "Рабочий день"] {
         let file = ics(&[ANCHOR, &format!("DTSTART:20270206 | SUMMARY:{name}")]);
         for file in [file, format!("2027-01-01\n2027-02-06,{name}")] {
-            assert_has(&list("", &file).stderr, &["cannot add working days", name]);
+            assert_refused("", &file, &format!("which a calendar cannot add: {name}"));
         }
     }
-    assert_no_warning(&list(
-        "",
-        "2027-01-01\n2027-02-06,Non-working day\n2027-02-07,Нерабочий день",
-    ));
+    let days_off = "2027-01-01\n2027-02-06,Non-working day\n2027-02-07,Нерабочий день";
+    assert_eq!(list("", days_off).closed.len(), 3);
     let is_off = |day: Date| day.weekday().to_monday_one_offset() > 5 && day != date(2029, 2, 3);
     let table = rows(365, |day| format!("{day},{}", is_off(day) || is_may_day(day)));
-    assert_has(&list("--where 2=true", &table).stderr, &["cannot add working days", "2029-02-03"]);
+    assert_refused("--where 2=true", &table, "cannot add working days: 2029-02-03");
+    assert_has(&list("--where 2=true --omit 2029-02-03", &table).stderr, &["104 closed days"]);
 }
 
 #[test]
@@ -305,7 +313,8 @@ fn one_row_turns_around_no_other_date_and_no_range_is_reversed() {
 
 #[test]
 fn address_is_a_title_and_a_file_without_a_numbered_column_is_kept() {
-    assert_eq!(list("", "Office,100 Main Street\nXmas,2027-12-24").closed, ["2027-12-24 Xmas"]);
+    let address = "Office,100 Main Street\nName,Date\nXmas,2027-12-24";
+    assert_eq!(list("", address).closed, ["2027-12-24 Xmas"]);
     let files = ["2027-10-04,Unity", "2027-01-06,Epiphany,BY\n2027-03-08,Women,BE"];
     let output = import("--where 3=BY", &files.map(str::as_bytes)).expect("both are valid");
     assert_eq!(
@@ -321,12 +330,14 @@ fn range_can_have_a_weekday_before_each_date() {
 }
 
 #[test]
-fn weekday_that_does_not_fit_its_date_gets_a_warning() {
-    for row in ["Friday 25 December 2027,Christmas", "2027-12-25,Fri,Christmas"] {
-        assert_has(&list("", &format!("2027-05-03,May Day\n{row}")).stderr, &["another weekday"]);
+fn weekday_that_does_not_fit_its_date_is_refused() {
+    for row in
+        ["Friday 25 December 2027,Christmas", "2027-12-25,Fri,Christmas", "Fri 12-25,Christmas"]
+    {
+        decided(&format!("2027-05-03,May Day\n{row}"), "Christmas (line 2)", "--accept Christmas");
     }
-    let right = "Mon 3 May 2027,A\n2027-12-25,Saturday,B\n2027-03-25,Eve of Good Friday\nFri 12-26";
-    assert_no_warning(&list("", right));
+    let right = "Mon 3 May 2027,A\n2027-12-25,Saturday,B\n2027-03-25,Eve of Good Friday";
+    assert_eq!(list("", right).closed.len(), 3);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests the import of iCalendar files and lists, through the command's arguments and its output.
 
+mod decisions;
 mod misreads;
 
 use clap::Parser;
@@ -21,12 +22,13 @@ struct Output {
     stderr: String,
 }
 
-/// Imports on 2027-01-15, on a machine in Tokyo.
+/// Imports on 2027-01-01, on a machine in Tokyo. In `flags`, `~` is a space inside a value.
 fn import(flags: &str, files: &[&[u8]]) -> Result<Output, String> {
-    let words = ["import", "bank", "-"].into_iter().chain(flags.split_whitespace());
+    let flags = flags.split_whitespace().map(|word| word.replace('~', " "));
+    let words = ["import", "bank", "-"].map(str::to_owned).into_iter().chain(flags);
     let args = Command::try_parse_from(words).expect("valid arguments").args;
     let files = files.iter().zip(1..).map(|(bytes, n)| Ok((format!("file{n}"), bytes.to_vec())));
-    let rendered = args.import(files, "Asia/Tokyo", Timestamp::from_seconds(1_800_000_000));
+    let rendered = args.import(files, "Asia/Tokyo", Timestamp::from_seconds(1_798_761_600));
     let Rendered { file, messages } = rendered.map_err(|failure| failure.to_string())?;
     let calendar = input::yaml_documents(&file).expect("YAML").remove(0).value;
     let line = |entry: &serde_json::Value| match entry.as_object() {
@@ -67,6 +69,14 @@ fn assert_refused(flags: &str, file: &str, cause: &str) {
     assert_has(&import(flags, &[file.as_bytes()]).expect_err(cause), &[cause]);
 }
 
+/// The import fails for `cause` and suggests `option`, with which it succeeds.
+#[track_caller]
+fn decided(file: &str, cause: &str, option: &str) -> Output {
+    let error = import("", &[file.as_bytes()]).expect_err(file);
+    assert_has(&error.replace('\'', ""), &[cause, &option.replace('~', " ")]);
+    import(option, &[file.as_bytes()]).expect(file)
+}
+
 const ANCHOR: &str = "DTSTART:20270101 | SUMMARY:New Year";
 
 #[test]
@@ -96,12 +106,12 @@ fn timed_events_become_windows_in_their_zone() {
         ("", "DTSTART:20270701T090000Z", "09"),
         ("", "DTSTART;TZID=America/New_York:20270701T090000", "13"),
         ("", "DTSTART;TZID=\"W. Europe Standard Time\":20270701T090000", "07"),
-        ("", "DTSTART:20270701T090000", "00"),
         ("--timezone Europe/London", "DTSTART:20270701T090000", "08"),
         ("--timezone Europe/London", "DTSTART;TZID=Customized Time Zone:20270701T090000", "08"),
     ];
     for (flags, start, hour) in cases {
-        let output = events(flags, &[&format!("{start} | DURATION:PT30M")]);
+        let flags = format!("{flags} --weekdays mon-fri");
+        let output = events(&flags, &[&format!("{start} | DURATION:PT30M")]);
         assert_eq!(output.closed, [format!("2027-07-01T{hour}:00:00Z 2027-07-01T{hour}:30:00Z")]);
         assert_eq!(output.covers_until, "");
     }
@@ -116,8 +126,8 @@ fn weekly_window_keeps_its_local_time_and_includes_its_utc_until() {
         "2027-03-28T01:30:00Z 2027-03-28T02:30:00Z",
         "2027-04-11T00:30:00Z 2027-04-11T01:30:00Z",
     ];
-    assert_eq!(events("", &[event]).closed, expected);
-    let without_gap = events("", &[&format!("{event},20270328T013000Z")]);
+    assert_eq!(events("--weekdays mon-fri", &[event]).closed, expected);
+    let without_gap = events("--weekdays mon-fri", &[&format!("{event},20270328T013000Z")]);
     assert_eq!(without_gap.closed, [expected[0], expected[2]]);
 }
 
@@ -170,14 +180,16 @@ fn coverage_ends_with_the_file_that_ends_first() {
     assert_eq!(with("", "12-25").covers_until, "2032-12-31");
     assert_eq!(with("", "2028-04-14").covers_until, "2028-12-31");
     assert_eq!(with("", "2027-04-14\n2028-01-03").covers_until, "2028-01-03");
-    assert_has(&with("", "2020-04-10").stderr, &["warning: the dates ran out after 2020-12-31"]);
+    let old = import("", &[rule.as_bytes(), b"2020-04-10"]).expect_err("an old list");
+    assert_has(&old, &["have run out", "--covers-until: 2020-12-31"]);
+    assert_eq!(with("--through 2027-12-31", "2028-04-14").covers_until, "2027-12-31");
     assert_eq!(with("--covers-until 2030-06-30", "2020-04-10").covers_until, "2030-06-30");
 }
 
 #[test]
 fn replaced_and_cancelled_occurrences_affect_only_their_own_series() {
     let output = events(
-        "",
+        "--omit Old",
         &[
             "UID:a | SUMMARY:A | RECURRENCE-ID;TZID=Pacific/Auckland:20270308T000000 | \
              DTSTART:20270310 | SEQUENCE:3",
@@ -185,10 +197,11 @@ fn replaced_and_cancelled_occurrences_affect_only_their_own_series() {
             "UID:a | SUMMARY:A | DTSTART:20270301 | RRULE:FREQ=WEEKLY;COUNT=3",
             "UID:b | SUMMARY:B | DTSTART:20270308 | RRULE:FREQ=WEEKLY;COUNT=2 | SEQUENCE:1",
             "UID:b | SUMMARY:Old | DTSTART:20270401",
+            "UID:b | SUMMARY:B | DTSTART:20270402",
         ],
     );
     assert_eq!(output.closed, ["2027-03-01 A", "2027-03-08 B", "2027-03-10 A", "2027-03-15 B"]);
-    assert_has(&output.stderr, &["cancelled: A", "the same UID: Old"]);
+    assert_has(&output.stderr, &["cancelled: A", "higher SEQUENCE: Old", "later revision: B"]);
     assert_eq!(
         events("", &["UID:x | DTSTART:20270301", "UID:x | DTSTART:20270401"]).closed.len(),
         2
@@ -203,14 +216,14 @@ fn observances_stay_open_unless_they_are_named() {
         "DTSTART:20270101 | SUMMARY:New Year’s Day | DESCRIPTION:Public holiday",
         "DTSTART:20270802 | SUMMARY:Summer | DESCRIPTION:Public holiday in Scotland",
     ];
-    let output = events("", &file);
+    let output = decided(&ics(&file), "regional holidays: Summer", "--accept Summer");
     assert_eq!(output.closed, ["2027-01-01 New Year’s Day", "2027-08-02 Summer"]);
-    assert_has(&output.stderr, &["--observance): Halloween; Heiligabend", "--exclude): Summer"]);
-    let output = events("--observance HEILIG --exclude summer --exclude easter", &file);
+    assert_has(&output.stderr, &["--observance): Halloween; Heiligabend"]);
+    let output = events("--observance HEILIG --exclude summer", &file);
     assert_eq!(output.closed, ["2027-01-01 New Year’s Day", "2027-12-24 Heiligabend"]);
-    let old = events("", &["UID:20271031_a@google.com | DTSTART:20271031 | SUMMARY:Halloween"]);
-    assert_has(&old.stderr, &["may include observances (see --only): Halloween"]);
-    assert_has(&output.stderr, &["warning: --exclude \"easter\" matches nothing"]);
+    let old = ics(&["UID:20271029_a@google.com | DTSTART:20271029 | SUMMARY:Fair"]);
+    decided(&old, "does not mark which are only observances: Fair", "--accept Fair");
+    assert_eq!(import("--only fai", &[old.as_bytes()]).expect("selected").closed.len(), 1);
     assert_eq!(events("--only year's --only hallo", &file).closed, ["2027-01-01 New Year’s Day"]);
 }
 
@@ -229,7 +242,7 @@ fn folded_and_escaped_names_survive_any_line_ending() {
 }
 
 #[test]
-fn event_that_cannot_be_carried_over_is_named_in_a_warning() {
+fn event_that_cannot_be_imported_is_refused_until_it_is_named() {
     for (event, reason) in [
         ("DTEND:20270301", "no DTSTART"),
         ("DTSTART:20270230", "DTSTART is not a valid date"),
@@ -238,7 +251,7 @@ fn event_that_cannot_be_carried_over_is_named_in_a_warning() {
         ("DTSTART:20270301 | DURATION:long", "DURATION is not valid"),
         ("DTSTART;TZID=(UTC+01:00) Nowhere:20270301T090000 | DURATION:PT1H", "DTSTART"),
         ("DTSTART;TZID=\"(UTC+01:00) Nowhere\":20270301T090000 | DURATION:PT1H", "--timezone"),
-        ("DTSTART:20270301 | RRULE:FREQ=YEARLY;BYEASTER=0", "RRULE"),
+        ("DTSTART:20270301 | RRULE:FREQ=YEARLY;BYEASTER=0;COUNT=2", "RRULE"),
         ("DTSTART:20270301 | RRULE:RSCALE=CHINESE;FREQ=YEARLY", "RRULE"),
         ("DTSTART:20270301 | RRULE:FREQ=SECONDLY", "RRULE"),
         ("DTSTART:20270301 | RRULE:FREQ=YEARLY;COUNT=-1", "RRULE"),
@@ -248,9 +261,9 @@ fn event_that_cannot_be_carried_over_is_named_in_a_warning() {
         ("DTSTART:20270301 | RRULE:FREQ=YEARLY | EXDATE:soon", "EXDATE"),
         ("DTSTART:20270301 | X-APPLE-SPECIAL-DAY:ALTERNATE-WORKDAY", "working days"),
     ] {
-        let output = events("", &[ANCHOR, &format!("SUMMARY:Odd | {event}")]);
-        assert_eq!(output.closed, ["2027-01-01 New Year"], "{event}");
-        assert_has(&output.stderr, &["warning: file1: not carried over", reason, ": Odd"]);
+        let file = ics(&[ANCHOR, &format!("SUMMARY:Odd | {event}")]);
+        assert_eq!(decided(&file, reason, "--omit Odd").closed, ["2027-01-01 New Year"], "{event}");
+        assert_refused("--accept Odd", &file, reason);
     }
 }
 
