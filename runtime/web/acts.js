@@ -10,7 +10,6 @@ import { count, part, query } from './text.js';
  * @property {string | ((answer: any) => string)} done  what is said afterwards
  * @property {string} [explains]
  * @property {string[]} [ids]  the first of those that it concerns
- * @property {{label: string, act: Act}} [wider]  a checkbox that replaces it with an act on more tasks
  * @property {Record<string, Act>} [instead]  replaces it if the node refuses it for one of these fields
  * @property {boolean} [note]  it takes a reason, for people
  * @property {number} [total]  the number of tasks of a bulk action
@@ -232,9 +231,6 @@ export const MANY = /** @type {const} */ ({
 
 export const INCOMPLETE =
   'The history database is unavailable or behind, so some matching tasks may not have been found.';
-
-/** @param {string[]} ids */
-export const firstIds = (ids) => [...ids.slice(0, 20), ...(ids.length > 20 ? ['…'] : [])].join(', ');
 
 /**
  * How to undo a bulk action on schedules.

@@ -1,7 +1,7 @@
 // One act for many tasks. The node counts them first; the dialog shows how many and which; and only
 // those are touched, whatever came or changed meanwhile.
 import { html, nothing } from './vendor/lit-html/lit-html.js';
-import { firstIds, INCOMPLETE, MANY, many } from './acts.js';
+import { INCOMPLETE, MANY, many } from './acts.js';
 import { now, Problem, send } from './api.js';
 import { isOn, options, SEARCH, SWITCHES } from './command.js';
 import { say } from './say.js';
@@ -90,19 +90,17 @@ export function purge(at, queue) {
 }
 
 /**
- * Counts the tasks, asks, and does it. Schedules among one-off tasks are left out unless you include them.
+ * Counts the tasks, asks, and does it.
  * @param {At} at @param {Verb} verb @param {any} chosen @param {string[]} command
  * @param {() => Promise<void>} [otherwise]  runs instead if no task matches
  * @returns {Promise<void>}
  */
 async function confirm(at, verb, chosen, command, otherwise) {
-  const preview = (/** @type {any} */ body) =>
-    send(
-      { method: 'POST', path: `/v1/tasks/${verb}`, body: { ...body, dry_run: true } },
+  try {
+    const seen = await send(
+      { method: 'POST', path: `/v1/tasks/${verb}`, body: { ...chosen, dry_run: true } },
       crypto.getRandomValues(new Uint32Array(3)).join('-'),
     );
-  try {
-    const seen = await preview(chosen);
     const [fault] = seen.count || seen.capped ? [] : (seen.faults ?? []);
     if (fault)
       return say(
@@ -110,16 +108,13 @@ async function confirm(at, verb, chosen, command, otherwise) {
         10_000,
       );
     if (otherwise && !seen.count && !seen.capped && !seen.partial) return otherwise();
-    if (!seen.count && !seen.capped)
-      return seen.partial ? say(INCOMPLETE, 10_000) : say('This action does not apply to any of these tasks');
-    let offer = many(verb, chosen, seen, command);
-    if (seen.schedule_count && (seen.capped || seen.count > seen.schedule_count)) {
-      const oneOff = { ...chosen, filter: { ...chosen.filter, one_off: true } };
-      const label = `Also ${verb} ${count(seen.schedule_count, 'schedule')}: ${firstIds(seen.schedules)}`;
-      const narrow = many(verb, oneOff, await preview(oneOff), [...command, '--one-off']);
-      offer = { ...narrow, wider: { label, act: offer } };
+    if (!seen.count && !seen.capped) {
+      if (seen.partial) return say(INCOMPLETE, 10_000);
+      if (seen.kept_schedules)
+        return say(`To ${verb} schedules, select their rows or use the Schedules tab`, 10_000);
+      return say('This action does not apply to any of these tasks');
     }
-    await at.act(offer);
+    await at.act(many(verb, chosen, seen, command));
     at.ui.chosen = [];
     at.draw();
   } catch (error) {

@@ -60,8 +60,6 @@ async function done(act, wish, key, progress = () => true) {
 
 /** @param {Act} act @param {any} cluster @param {Problem} [first] @returns {Promise<any>} */
 function ask(act, cluster, first) {
-  const { wider } = act;
-  const narrow = act;
   const dialog = document.createElement('dialog');
   const key = fresh();
   let busy = false;
@@ -113,20 +111,6 @@ function ask(act, cluster, first) {
             ? html`<ul class="ids">
                 ${act.ids.slice(0, 5).map((id) => html`<li><bdi>${plain(id)}</bdi></li>`)}${act.ids.length > 5 ? html`<li class="muted">…</li>` : nothing}
               </ul>`
-            : nothing
-        }
-        ${
-          wider
-            ? html`<label
-                ><input
-                  type="checkbox"
-                  @change=${(/** @type {any} */ event) => {
-                    act = event.target.checked ? wider.act : narrow;
-                    draw();
-                  }}
-                />
-                <bdi>${plain(wider.label)}</bdi></label
-              >`
             : nothing
         }
         ${

@@ -179,7 +179,7 @@ const SCENARIOS = {
   "drain-ready": [
     async (it, _, queue) => {
       await fill(it);
-      await (it.queue.drain?.() ?? it.client.bulk("delete", { queue, status: "ready", recurring: false }));
+      await (it.queue.drain?.() ?? it.client.bulk("delete", { queue, status: "ready" }));
       return counts(it);
     },
     { completed: 1, failed: 1, active: 1, delayed: 1 },

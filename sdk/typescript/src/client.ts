@@ -479,8 +479,9 @@ export class Client {
   }
 
   /**
-   * Applies an action to all tasks that match, including schedules unless `recurring` is false. Without a
-   * `status`, `retry` selects failed tasks, `delete` selects all, and the others select unfinished tasks.
+   * Applies an action to all tasks that match. `cancel`, `delete` and `erase` select schedules only with
+   * `recurring` or `failing`. Without a `status`, `retry` selects failed tasks, `delete` selects all, and the
+   * others select unfinished tasks.
    */
   bulk(action: BulkAction, filter: Selection, options: BulkOptions = {}): Promise<BulkResult> {
     return act(this.#calls, action, filter, options);

@@ -154,6 +154,54 @@ fn recurring_false_selects_one_off_tasks() -> Result<()> {
 }
 
 #[test]
+fn cancel_delete_and_erase_select_schedules_only_on_request() -> Result<()> {
+    let cluster = &cluster(1)?;
+    let steps = json!([{"name": "send", "type": "welcome", "queue": "mail"}]);
+    let nightly = json!({"id": "nightly", "cron_expr": "0 6 29 2 *", "steps": steps});
+    let [idle, ended, over] = ["idle", "ended", "over"].map(|id| schedule(id, "mail"));
+    submit(cluster, json!([idle, ended, over, nightly]))?;
+    shell(cluster, "dtask task cancel ended over && dtask task trigger nightly")?;
+    await_count(cluster, "status=ready", 1)?;
+    let selections = [
+        json!({"filter": {"queue": "mail"}}),
+        json!({"search": {"queue": "mail"}, "rate": 100}),
+        json!({"all": true}),
+        json!({"all": true, "rate": 100}),
+    ];
+    for (number, mut body) in selections.into_iter().enumerate() {
+        let (first, second) = (format!("a{number}"), format!("b{number}"));
+        for (act, id) in [("cancel", &first), ("erase", &first), ("delete", &second)] {
+            if act != "erase" {
+                submit(cluster, json!([one_off(id, "mail")]))?;
+            }
+            for (dry_run, count) in [(true, "count"), (false, "done")] {
+                body["dry_run"] = dry_run.into();
+                let reply = post(cluster, 1, &format!("/v1/tasks/{act}"), &body)?.body;
+                ensure!(
+                    reply["first"] == json!([id]) && reply[count] == 1,
+                    "{act} {body}: {reply}"
+                );
+                ensure!(reply["refused"] == 0 && reply["kept_steps"] == 1, "{act} {body}: {reply}");
+            }
+        }
+    }
+    check_status(cluster, "idle", "waiting")?;
+    check_status(cluster, "nightly", "running")?;
+    check_status(cluster, "ended over", "cancelled")?;
+    let spared = shell(cluster, "dtask task delete --status cancelled --yes")?;
+    contains(&spared, &["not changed: 2 schedules", "use --recurring"])?;
+
+    submit(cluster, json!([one_off("once", "mail")]))?;
+    shell(cluster, "dtask task cancel once")?;
+    let erased = shell(cluster, "dtask task erase --recurring --name over --yes")?;
+    contains(&erased, &["schedules erased: over"])?;
+    let deleted = shell(cluster, "dtask task delete --recurring --status cancelled --yes")?;
+    contains(&deleted, &["1 deleted", "schedules deleted: ended"])?;
+    shell(cluster, "dtask task cancel --recurring --queue mail --yes")?;
+    check_status(cluster, "idle once", "cancelled")
+}
+
+#[test]
 fn bulk_operations_name_schedules_and_their_undo_commands_work() -> Result<()> {
     let cluster = &cluster(1)?;
     let mut tasks = Vec::from_iter((0..8).map(|n| one_off(&format!("m{n}"), "mail")));
@@ -161,18 +209,17 @@ fn bulk_operations_name_schedules_and_their_undo_commands_work() -> Result<()> {
     limited["max_runs"] = json!(2);
     tasks.extend([schedule("weekly", "mail"), limited]);
     submit(cluster, tasks.into())?;
-    let preview = shell(cluster, "dtask task cancel --status pending --queue mail --dry-run")?;
+    let preview = shell(cluster, "dtask task pause --status pending --queue mail --dry-run")?;
     contains(&preview, &["8 one-off tasks (m0, ", "1 schedule (weekly)", "task resume weekly`"])?;
 
-    let refused = on_terminal(cluster, "dtask task pause --queue mail", "no\n", 2)?;
-    contains(&refused, &["pause the one-off tasks?"])?;
-    let asked = on_terminal(cluster, "dtask task cancel --queue mail", "yes\nno\n", 0)?;
-    contains(&asked, &["also cancel the 1 schedule?", "8 cancelled", "not changed: 1 schedule"])?;
+    contains(&on_terminal(cluster, "dtask task pause --queue mail", "no\n", 2)?, &["pause them?"])?;
+    let asked = on_terminal(cluster, "dtask task cancel --queue mail", "yes\n", 0)?;
+    contains(&asked, &["8 cancelled", "not changed: 1 schedule"])?;
     on_terminal(cluster, "dtask task delete weekly", "no\n", 2)?;
-    contains(&on_terminal(cluster, "dtask task delete weekly m0", "y\nn\n", 0)?, &["1 deleted"])?;
+    on_terminal(cluster, "dtask task delete weekly m0", "no\n", 2)?;
     check_status(cluster, "weekly", "waiting")?;
 
-    for line in ["cancel --queue mail", "cancel --queue limited", "pause --all", "delete --all"] {
+    for line in ["cancel --recurring", "pause --all", "delete --recurring"] {
         let done = shell(cluster, &format!("dtask task {line} --yes"))?;
         contains(done.lines().rev().nth(1).unwrap_or_default(), &["schedules "])?;
         undo(cluster, &done)?;

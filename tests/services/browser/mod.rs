@@ -243,7 +243,7 @@ fn bulk_action(ui: &UiFixture) -> Result<()> {
     ui.browser.click("button", "Select all matching tasks")?;
     ui.browser.click(".bulk button", "Cancel")?;
     ui.shows("Cancel 2 tasks")?;
-    ui.shows("Also cancel 1 schedule: fax-0")?;
+    ui.shows("Neither are schedules and their steps")?;
     submit("fax-3")?;
     ui.browser.click("dialog button", "Cancel 2 tasks")?;
     ui.browser.until("no dialog", "return !document.querySelector('dialog')")?;

@@ -36,7 +36,7 @@ pub(crate) struct BulkArgs {
     ids: Vec<String>,
     #[command(flatten)]
     filter: FilterArgs,
-    /// Select all tasks
+    /// Select all tasks. To cancel, delete or erase schedules, use --recurring instead
     #[arg(long, help_heading = "Bulk operations")]
     all: bool,
     /// Change at most this many tasks per second
@@ -119,7 +119,12 @@ pub(crate) async fn run(
         !yes && (!by_id || has_terminal && matches!(act, Act::Cancel | Act::Delete | Act::Erase));
     let (mut total, mut counted_tasks, mut page_size) = (None, 0, PAGE_SIZE);
     if dry_run || !by_id || asks {
-        let mut seen = preview(client, &request).await?;
+        let dry = v1::ActOnTasksRequest { dry_run: true, ..request.clone() };
+        let seen = send(client, &dry).await?;
+        let filter = request.search.as_ref().or(request.filter.as_ref());
+        if seen.kept_schedules > 0 && filter.is_none_or(|it| !it.one_off) {
+            out::note("note: to select schedules instead, use --recurring or their ids");
+        }
         let is_empty = seen.count + seen.refused == 0 && !seen.capped;
         if dry_run || is_empty && !by_id {
             out.check_complete(seen.partial, is_empty)?;
@@ -140,11 +145,8 @@ pub(crate) async fn run(
         }
         request.as_of = Some(seen.as_of).filter(|_| !by_id);
         request.seen.clone_from(&seen.seen);
-        if asks && !confirm_selection(act, &seen, by_id)? {
-            let filter = request.search.as_mut();
-            filter.unwrap_or_else(|| request.filter.get_or_insert_default()).one_off = true;
-            seen = preview(client, &request).await?;
-            request.seen.clone_from(&seen.seen);
+        if asks && (!by_id || act == Act::Erase || seen.schedule_count() > 0) {
+            confirm(&format!("{} them?", report::words(act).0))?;
         }
         total = Some(report::amount(&seen, seen.count));
         counted_tasks = if by_id { 0 } else { seen.count };
@@ -181,35 +183,6 @@ pub(crate) async fn run(
         return Err(Failure { message, ..failure });
     }
     Ok(())
-}
-
-/// Sends the dry run.
-async fn preview(
-    client: &Client,
-    request: &v1::ActOnTasksRequest,
-) -> Result<v1::ActOnTasksResponse, Failure> {
-    send(client, &v1::ActOnTasksRequest { dry_run: true, ..request.clone() }).await
-}
-
-/// Asks about the one-off tasks and then about the schedules. Returns whether to include the
-/// schedules, and fails if there is nothing left to do.
-fn confirm_selection(
-    act: Act,
-    seen: &v1::ActOnTasksResponse,
-    by_id: bool,
-) -> Result<bool, Failure> {
-    let (verb, schedules) = (report::words(act).0, seen.schedule_count());
-    let of_schedules = format!("{verb} the {}?", counted(schedules, "schedule"));
-    match schedules {
-        0 if by_id && act != Act::Erase => {}
-        0 => confirm(&format!("{verb} them?"))?,
-        _ if schedules >= seen.count && !seen.capped => confirm(&of_schedules)?,
-        _ => {
-            confirm(&format!("{verb} the one-off tasks?"))?;
-            return ask(&format!("also {of_schedules}"));
-        }
-    }
-    Ok(true)
 }
 
 /// Sends the operation page by page, and reports progress.
@@ -294,26 +267,18 @@ fn add(sum: &mut v1::ActOnTasksResponse, page: v1::ActOnTasksResponse) {
     sum.faults.truncate(MAX_KEPT);
 }
 
-/// Asks for confirmation on the terminal, and fails without it.
+/// Asks for confirmation on the terminal, and fails without it. Scripts must pass `--yes` instead.
 pub(crate) fn confirm(question: &str) -> Result<(), Failure> {
-    if ask(question)? { Ok(()) } else { Err(not_confirmed()) }
-}
-
-/// Asks a question on the terminal. Scripts must pass `--yes` instead.
-fn ask(question: &str) -> Result<bool, Failure> {
+    let not_confirmed = Failure::usage("not confirmed; nothing was done");
     if !io::stdin().is_terminal() {
-        return Err(not_confirmed().hint("pass --yes to confirm without a prompt"));
+        return Err(not_confirmed.hint("pass --yes to confirm without a prompt"));
     }
     out::note(&format!("{question} Type yes to confirm:"));
     let mut answer = String::new();
     match io::stdin().read_line(&mut answer) {
-        Ok(0) | Err(_) => Err(not_confirmed()),
-        Ok(_) => Ok(matches!(answer.trim(), "yes" | "y")),
+        Ok(_) if matches!(answer.trim(), "yes" | "y") => Ok(()),
+        Ok(_) | Err(_) => Err(not_confirmed),
     }
-}
-
-fn not_confirmed() -> Failure {
-    Failure::usage("not confirmed; nothing was done")
 }
 
 #[cfg(test)]

@@ -63,9 +63,6 @@ pub(super) fn preview(act: Act, seen: &v1::ActOnTasksResponse, tense: &str) -> S
             faults(seen)
         ));
     }
-    if seen.schedule_count.is_none() && seen.count > 0 {
-        lines.push("this may include schedules: the node is too old to report them".to_owned());
-    }
     lines.extend(kept(seen));
     lines.join("\n")
 }
@@ -113,7 +110,7 @@ pub(crate) fn undo(act: Act, ids: &[String]) -> Option<String> {
     (!ids.is_empty()).then(|| format!("to {aim}, run `dtask task {verb} {}`", ids.join(" ")))
 }
 
-/// Says what `one_off` excluded, because the queue may not be empty afterwards.
+/// Says which schedules were spared, because the queue may not be empty afterwards.
 fn kept(answer: &v1::ActOnTasksResponse) -> Option<String> {
     let schedules = (answer.kept_schedules > 0).then(|| counted(answer.kept_schedules, "schedule"));
     let steps = (answer.kept_steps > 0)

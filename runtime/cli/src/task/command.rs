@@ -139,11 +139,11 @@ pub(crate) enum TaskCommand {
     /// Cancel tasks or one run, and stop their running attempts
     ///
     /// Without --run, cancelling a schedule also cancels all its future runs. On a terminal, you
-    /// are asked to confirm that. Filters match schedules too, unless you pass --one-off. To empty a
-    /// queue, use `dtask queue purge`.
+    /// are asked to confirm that. Filters select one-off tasks, unless you pass --recurring or
+    /// --failing. To empty a queue, use `dtask queue purge`.
     #[command(after_help = "Examples:
   dtask task cancel report --run 3
-  dtask task cancel --one-off --status pending --type resize")]
+  dtask task cancel --status pending --type resize")]
     Cancel {
         #[command(flatten)]
         many: BulkArgs,
@@ -230,11 +230,11 @@ pub(crate) enum TaskCommand {
     },
     /// Delete tasks and free their ids
     ///
-    /// Filters match schedules too, unless you pass --one-off. On a terminal, you are asked to
-    /// confirm deleting a schedule. `dtask task undelete` brings one back.
+    /// Filters select one-off tasks, unless you pass --recurring or --failing. On a terminal, you
+    /// are asked to confirm deleting a schedule. `dtask task undelete` brings one back.
     #[command(after_help = "Examples:
   dtask task delete report --cancel
-  dtask task delete --one-off --status succeeded --created-before -30d")]
+  dtask task delete --status succeeded --created-before -30d")]
     Delete {
         #[command(flatten)]
         many: BulkArgs,
@@ -245,8 +245,9 @@ pub(crate) enum TaskCommand {
     /// Delete finished tasks and remove their payloads, results, errors and logs from history
     ///
     /// This includes their steps, children, compensations, hooks and notifications, and earlier
-    /// tasks with the same ids. It cannot be undone. Filters do not find deleted tasks, so erase
-    /// those by id. Copies remain in backups and in the nodes' logs until these expire.
+    /// tasks with the same ids. It cannot be undone. Filters select one-off tasks, unless you pass
+    /// --recurring. They do not find deleted tasks, so erase those by id. Copies remain in backups
+    /// and in the nodes' logs until these expire.
     #[command(after_help = "Examples:\n  dtask task erase invoice-42\n  \
         dtask task erase --queue mail --payload-field to=ann@example.com --dry-run")]
     Erase {

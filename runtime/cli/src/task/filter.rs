@@ -35,7 +35,8 @@ pub(crate) struct FilterArgs {
     /// Only tasks created before this time
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, help_heading = "Filters")]
     created_before: Option<String>,
-    /// Only schedules (recurring tasks) that have not ended
+    /// Only schedules (recurring tasks) that have not ended. `erase`, and `delete` with a finished
+    /// --status, also select ended ones
     #[arg(long, help_heading = "Filters")]
     recurring: bool,
     /// Only one-off tasks, not schedules. A bulk operation also spares the unfinished steps of

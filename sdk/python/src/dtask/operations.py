@@ -177,8 +177,9 @@ class Operations:
     ) -> BulkResult:
         """Applies an action to the tasks that match all given filters, or to `ids`, or to `all` tasks.
 
-        Filters also match schedules unless `recurring` is False. Without `status`, `retry` selects failed tasks,
-        `delete` selects any task, and the other actions select unfinished tasks. Later submits are not affected.
+        `cancel`, `delete` and `erase` select schedules only by `ids` or with `recurring=True`. The other actions
+        include them unless `recurring` is False. Without `status`, `retry` selects failed tasks, `delete` selects any
+        task, and the other actions select unfinished tasks. Later submits are not affected.
         `erase` also removes the payloads, results and logs of finished tasks from the history database.
         `rate` is the most tasks to change per second. Unreachable is raised if the history database is unavailable or
         behind, and finished tasks could match.

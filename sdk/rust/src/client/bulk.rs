@@ -53,9 +53,10 @@ pub struct BulkResult {
 }
 
 impl Client {
-    /// Applies `action` to each task that matches `filter`, which includes schedules unless it has
-    /// [`Filter::one_off`]. Each task accepts or refuses the action individually. Tasks that are
-    /// created or changed during the call are left alone.
+    /// Applies `action` to each task that matches `filter`. A cancel, delete or erase selects
+    /// schedules only with [`Filter::recurring`] or [`Filter::failing`]. Each task accepts or
+    /// refuses the action individually. Tasks that are created or changed during the call are left
+    /// alone.
     ///
     /// # Errors
     /// - `FIELD_INVALID` if the filter has an empty name, or no condition other than

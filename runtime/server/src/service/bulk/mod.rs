@@ -25,6 +25,8 @@
 //!   action skips tasks that were created or edited since.
 //! - A cancel starts none of its own tasks, because it cancels a waiting task before its upstream
 //!   task. That holds across pages only from feature level 4.
+//! - A cancel, delete or erase changes a schedule only if the request has its id, or the filter
+//!   `recurring` or `failing`.
 //! - An empty selection is refused, unless the request sets `all`.
 //!
 //! # Example

@@ -15,7 +15,9 @@ use super::one::is_gone;
 use super::pages::PAGE;
 use super::response::{count_schedule, count_selected, merge_schedules, refuse};
 use super::seen::SeenRevisions;
-use super::selection::{Selection, is_kept_hook, is_no_op, is_one_off, needs_finishing};
+use super::selection::{
+    Selection, asks_for_schedules, is_kept_hook, is_no_op, needs_finishing, spares_schedules,
+};
 use crate::convert::spec::task_filter;
 use crate::convert::views::is_schedule;
 use crate::service::Api;
@@ -99,7 +101,7 @@ impl<'a> BulkRun<'a> {
             }
         };
         let mut response = take(&mut self.response);
-        if !is_over && !is_one_off(&self.request) {
+        if !is_over && !spares_schedules(&self.request, &self.which) {
             merge_schedules(&mut response, Box::pin(self.preview_schedules()).await?);
         }
         (response.capped, response.seen) = (!is_over, self.seen.encode(!is_over));
@@ -189,7 +191,7 @@ impl<'a> BulkRun<'a> {
         Ok(SelectedPage { tasks, next: found.next, counted })
     }
 
-    /// Whether the action applies to a task. One that `one_off` keeps, or that has changed, is
+    /// Whether the action applies to a task. A spared schedule, or a task that has changed, is
     /// counted, so that the client can tell why the action passed over it.
     async fn selects(
         &self,
@@ -203,7 +205,12 @@ impl<'a> BulkRun<'a> {
         {
             return Ok(false);
         }
-        if is_one_off(request) && self.api.keep_if_scheduled(task, counted).await? {
+        if asks_for_schedules(request) && !is_schedule(task) {
+            return Ok(false);
+        }
+        if spares_schedules(request, &self.which)
+            && self.api.keep_if_scheduled(task, counted).await?
+        {
             return Ok(false);
         }
         // Without `as_of`, the client means the tasks as they are now.

@@ -22,8 +22,8 @@ pub(super) enum Selection {
 }
 
 impl Api {
-    /// Whether `one_off` excludes a task, which is then counted. The filter is applied here and not
-    /// in the list, so that the response can say what was kept.
+    /// Whether a task is a schedule or an unfinished part of its run, and counts it if so. This is
+    /// checked here and not in the list, so that the response can say what was kept.
     pub(super) async fn keep_if_scheduled(
         &self,
         task: &v1::Task,
@@ -49,8 +49,20 @@ pub(super) fn owner_of(id: &str) -> Option<&str> {
     Role::of(id).is_part_of_run().then(|| role::root_of(id))
 }
 
-pub(super) fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
+fn is_one_off(request: &v1::ActOnTasksRequest) -> bool {
     request.filter.as_ref().is_some_and(|filter| filter.one_off)
+}
+
+pub(super) fn asks_for_schedules(request: &v1::ActOnTasksRequest) -> bool {
+    request.filter.as_ref().is_some_and(|filter| filter.recurring || filter.failing)
+}
+
+/// Whether the action leaves schedules alone. A schedule is `waiting` between its runs, so a filter
+/// that is meant for a backlog matches it too. An action that would end it must ask for schedules.
+pub(super) fn spares_schedules(request: &v1::ActOnTasksRequest, which: &Selection) -> bool {
+    let ends_them = matches!(request.act(), Act::Cancel | Act::Delete | Act::Erase);
+    is_one_off(request)
+        || ends_them && matches!(which, Selection::Matching { .. }) && !asks_for_schedules(request)
 }
 
 /// Whether a task is a hook or a compensation that only a filter with its type selects. `one_off`
@@ -130,6 +142,16 @@ pub(super) fn which(request: &mut v1::ActOnTasksRequest) -> Result<Selection, Ap
             let detail = "filters, task ids and `all` cannot be combined";
             return Err(ApiError::invalid(field, detail, "select the tasks in one of these ways"));
         }
+    }
+    // A list by `recurring` has no schedule that has ended. To reach those, the action lists every
+    // kind of task, and passes over the one-off tasks.
+    let has_ended = |status| {
+        use TaskStatus::{Cancelled, Failed, Skipped, Succeeded};
+        matches!(status, Succeeded | Failed | Cancelled | Skipped)
+    };
+    if request.act() == Act::Erase || request.act() == Act::Delete && filter.status().any(has_ended)
+    {
+        filter.recurring = false;
     }
     let schedules = filter.recurring || filter.failing;
     if filter.status.is_empty() {

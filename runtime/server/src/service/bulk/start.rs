@@ -3,12 +3,13 @@
 use dtask_client::api::{ApiError, Reason, search};
 use dtask_core::grant::BulkAction;
 use dtask_core::limits;
+use dtask_core::member::LEVEL_5;
 use dtask_proto::v1::{self, Act};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::run::BulkRun;
-use super::selection::{Selection, which};
+use super::selection::{Selection, spares_schedules, which};
 use crate::service::idempotency::{ID_MAX, IdempotencyKey};
 use crate::service::{Api, fresh_id, op};
 
@@ -44,7 +45,7 @@ impl Api {
         if request.dry_run {
             return BulkRun::begin(self, request, which).await?.preview().await;
         }
-        if let Some(leader) = self.leader_for_bulk().await? {
+        if let Some(leader) = self.leader_for_bulk(spares_schedules(&request, &which)).await? {
             match self.forward::<op::ActOnTasks>(&leader, sent).await {
                 // This node can follow a change of leader, task by task, if the selection is fixed.
                 Err(error)
@@ -71,11 +72,15 @@ impl Api {
 
     /// The leader's address, if it should do the whole request, which is many times faster than
     /// forwarding each task. A forwarded request has no namespace.
-    async fn leader_for_bulk(&self) -> Result<Option<String>, ApiError> {
+    async fn leader_for_bulk(&self, spares_schedules: bool) -> Result<Option<String>, ApiError> {
         if self.context.forwarded || self.context.namespace.is_some() {
             return Ok(None);
         }
-        let v1::Cluster { leader, node_id, nodes, .. } = self.cluster().await?;
+        let v1::Cluster { leader, node_id, nodes, level, .. } = self.cluster().await?;
+        // A leader of release 0.4.0 would end the schedules that this node's preview has spared.
+        if spares_schedules && level < LEVEL_5 {
+            return Ok(None);
+        }
         let leader = nodes.into_iter().find(|it| Some(it.id) == leader && it.id != node_id);
         Ok(leader.map(|it| it.grpc).filter(|address| !address.is_empty()))
     }
