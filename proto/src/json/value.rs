@@ -46,7 +46,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error
 }
 
 /// The maximum nesting depth of arrays and objects in a JSON text.
-fn nesting_depth(json: &str) -> usize {
+pub fn nesting_depth(json: &str) -> usize {
     let (mut level, mut deepest) = (0_usize, 0);
     let (mut quoted, mut escaped) = (false, false);
     for byte in json.bytes() {

@@ -43,7 +43,7 @@ pub(super) async fn send_event(
     let EventQuery { run, if_waiting } = input::query(&pairs, &[])?;
     let EventValue(value) = match input::bytes(body, VALUE).await?.trim_ascii() {
         [] => EventValue::default(),
-        body => json::read(body)?,
+        body => super::body_limits::check_value(body).and_then(|()| json::read(body))?,
     };
     let mut request =
         v1::SendEventRequest { id, name, value, run, if_waiting, ..Default::default() };

@@ -40,7 +40,8 @@ pub(super) async fn message<T: DeserializeOwned>(
     json::read(&text(body, rules).await?)
 }
 
-/// Reads the bytes of a JSON body. An empty body becomes `{}`, and an array is refused.
+/// Reads the bytes of a JSON body. An empty body becomes `{}`. An array is refused, and so is a
+/// body with too many items or a payload that is nested too deeply.
 pub(super) async fn text(body: Body, rules: BodyRules) -> Result<Vec<u8>, ApiError> {
     let body = bytes(body, rules).await?;
     match body.trim_ascii_start().first() {
@@ -50,7 +51,7 @@ pub(super) async fn text(body: Body, rules: BodyRules) -> Result<Vec<u8>, ApiErr
             "expected a JSON object, but found an array",
             rules.array_hint,
         )),
-        Some(_) => Ok(body),
+        Some(_) => super::body_limits::check(&body).map(|()| body),
     }
 }
 

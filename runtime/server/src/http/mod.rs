@@ -3,6 +3,7 @@
 //!
 //! HTTP runs on the I/O threads, so a long list or a slow client never delays a Raft heartbeat.
 
+mod body_limits;
 mod calendars;
 mod cluster;
 mod durable;

@@ -99,6 +99,51 @@ async fn incomplete_or_oversized_body_gets_its_own_reason() {
     assert_eq!(refused("/v1/tasks", &[], large).await, "PAYLOAD_TOO_LARGE");
 }
 
+fn list(item: &str, length: usize) -> String {
+    format!("[{}]", vec![item; length].join(","))
+}
+
+/// Each body that is too long ends in a syntax error, which a parser that reads all of it reports.
+#[tokio::test]
+async fn parsing_stops_at_the_limit_on_tasks_or_items() {
+    let tasks = list(r#"{"type":"t"}"#, limits::BATCH_TASKS_MAX + 1);
+    let batch = format!(r#"{{"tasks":{tasks}!"#);
+    assert_eq!(refused("/v1/tasks/batch", &[], batch).await, "BATCH_TOO_LARGE");
+    let items = list(r#""""#, dtask_proto::PARTS_MAX + 1);
+    let tagged = list(&format!(r#"{{"tags":{{{}}}}}"#, [r#""a":"""#; 30].join(",")), 9_000);
+    for (path, body) in [
+        ("/v1/tasks", format!(r#"{{"except":{items}!"#)),
+        ("/v1/tasks/cancel", format!(r#"{{"ids":{items}!"#)),
+        ("/v1/tasks/batch", format!(r#"{{"tasks":{tagged}!"#)),
+    ] {
+        let problem = post(path, &[], body).await;
+        assert_eq!(problem["errors"][0]["hint"], "split it into smaller requests", "{problem}");
+    }
+    // The items of a payload are not decoded, so they do not count.
+    let task = format!(r#"{{"type":"t","payload":{{"tasks":{items}}}}}"#);
+    assert_eq!(refused("/v1/tasks", &[], task).await, "QUEUE_FULL");
+}
+
+#[tokio::test]
+async fn payload_that_an_sdk_could_not_read_is_refused() {
+    for (path, body, field) in [
+        ("/v1/tasks", r#"{"type":"t","priority":1,"payload":@}"#, "payload"),
+        ("/v1/tasks", r#"{"steps":[{"name":"a","type":"t","payload":@}]}"#, "steps[0].payload"),
+        ("/v1/tasks/batch", r#"{"tasks":[{"type":"t","payload":@}]}"#, "tasks[0].payload"),
+        ("/v1/tasks/a/trigger", r#"{"payload":@}"#, "payload"),
+        ("/v1/tasks/a/retry", r#"{"payload":@}"#, "payload"),
+        ("/v1/tasks/a/events/approval", "@", "body"),
+    ] {
+        let nested = |depth| body.replace('@', &("[".repeat(depth) + &"]".repeat(depth)));
+        assert_eq!(refused(path, &[], nested(127)).await, "QUEUE_FULL", "{path}");
+        for depth in [128, 100_000] {
+            let problem = post(path, &[], nested(depth)).await;
+            assert_eq!(problem["errors"][0]["field"], field, "{path}: {problem}");
+            assert_eq!(problem["errors"][0]["detail"], "is nested more than 127 levels deep");
+        }
+    }
+}
+
 /// serde would otherwise read the array as a task's positional fields.
 #[tokio::test]
 async fn array_body_gets_a_hint_about_the_batch_route() {
