@@ -1,7 +1,11 @@
 //! Turns the bytes of a file into text.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
+
+/// The size limit of an access, key or certificate file. A system's CA bundle has less than 2 MiB.
+const FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, and removes the mark. Line endings are kept.
 /// The error does not name the file.
@@ -17,9 +21,15 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// Reads a whole file and [`decode`]s it.
+/// Reads a whole file and [`decode`]s it. Fails if it is larger than 16 MiB.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&std::fs::read(path)?)
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        let message = format!("it is larger than the limit of {} MiB", FILE_BYTES_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    decode(&bytes)
 }
 
 #[cfg(test)]
@@ -43,6 +53,12 @@ mod tests {
         for bytes in [utf8, utf16(&marked), utf16(&twice)].concat() {
             assert_eq!(decode(&bytes).expect("text"), text);
         }
+    }
+
+    #[test]
+    fn endless_file_is_refused() {
+        let error = read(Path::new("/dev/zero")).expect_err("it has no end");
+        assert_eq!(error.to_string(), "it is larger than the limit of 16 MiB");
     }
 
     #[test]

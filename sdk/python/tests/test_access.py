@@ -96,6 +96,11 @@ def test_other_files_are_refused(tmp_path: Path) -> None:
         Access.read(tmp_path / "x")
 
 
+def test_endless_access_file_is_refused() -> None:
+    with pytest.raises(ValueError, match="larger than the limit of 16 MiB"):
+        Access.read(Path("/dev/zero"))
+
+
 def test_durations_are_numbers_texts_and_timedeltas() -> None:
     assert [times.seconds(one) for one in (1.5, "1h30m", "250ms", dt.timedelta(days=1))] == [1.5, 5400, 0.25, 86_400]
     for wrong in ("soon", "5", "1h 30m", ""):

@@ -57,6 +57,10 @@ for (const [encoding, content] of Object.entries({
   });
 }
 
+test('an endless access file is refused', () => {
+  assert.throws(() => clusterOf({ access: '/dev/zero' }), /larger than the limit of 16 MiB/);
+});
+
 test('an IPv6 address needs brackets and a port', () => {
   assert.deepEqual(clusterOf({ servers: '[::1]:1, [2001:db8::1]:2' }).servers, [
     '[::1]:1',

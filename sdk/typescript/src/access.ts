@@ -1,5 +1,5 @@
 // Where a cluster is, whom to believe there, and the token that opens it.
-import { readFileSync } from 'node:fs';
+import { closeSync, openSync, readSync } from 'node:fs';
 import { isIPv6 } from 'node:net';
 import { TomlError, parse } from 'smol-toml';
 import { testing } from './diversion.js';
@@ -72,12 +72,27 @@ export function describedCluster({ servers, access }: Connect): Cluster {
   return cluster;
 }
 
+const FILE_BYTES_MAX = 16 << 20;
+
+/** Reads up to `limit` bytes. The size of a pipe or a device is not known in advance. */
+function readStart(path: string, limit: number): Buffer {
+  const [file, bytes] = [openSync(path, 'r'), Buffer.allocUnsafe(limit)];
+  try {
+    let length = 0;
+    for (let more = 1; more > 0; length += more) more = readSync(file, bytes, length, limit - length, null);
+    return bytes.subarray(0, length);
+  } finally {
+    closeSync(file);
+  }
+}
+
 function readAccess(path: string): Access {
   const invalid = (why: string) =>
     new TypeError(
       `${path} is not a valid access file: ${why}; to create a new one, run \`dtask token create\``,
     );
-  const bytes = readFileSync(path);
+  const bytes = readStart(path, FILE_BYTES_MAX + 1);
+  if (bytes.length > FILE_BYTES_MAX) throw invalid('it is larger than the limit of 16 MiB');
   // Windows PowerShell 5 redirects output as UTF-16. The decoder removes a byte order mark.
   const encoding = { fffe: 'utf-16le', feff: 'utf-16be' }[bytes.toString('hex', 0, 2)] ?? 'utf-8';
   let fields: Record<string, unknown>;

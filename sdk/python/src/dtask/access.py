@@ -23,6 +23,7 @@ DEFAULT_SERVER = "127.0.0.1:7100"
 # The name by which a cluster's own programs know its nodes, whatever their addresses are.
 NODE_NAME = "node.dtask.internal"
 MESSAGE_BYTES_MAX = 16 << 20
+_FILE_BYTES_MAX = 16 << 20
 
 
 @dataclass(frozen=True)
@@ -51,7 +52,10 @@ class Access:
     @classmethod
     def read(cls, path: Path) -> Access:
         """An access file as `dtask token create` writes it: three values of TOML."""
-        data = path.read_bytes()
+        with path.open("rb") as file:
+            data = file.read(_FILE_BYTES_MAX + 1)
+        if len(data) > _FILE_BYTES_MAX:
+            raise ValueError(f"{path} is not a valid access file: it is larger than the limit of 16 MiB")
         try:
             # Windows editors add a byte order mark, and PowerShell 5 redirects output as UTF-16.
             text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
