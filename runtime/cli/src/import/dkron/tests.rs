@@ -153,11 +153,13 @@ fn dependent_jobs_become_steps() {
     let steps = task["steps"].as_array().expect("steps").iter();
     let steps = steps.map(|it| json!([it["name"], it["after"], it["max_retries"], it["require"]]));
     let expected = json!([
-        ["fetch", null, 0, {"role": "web"}],
+        ["fetch", null, null, {"role": "web"}],
         ["load", ["fetch"], 5, null],
-        ["report", ["load"], 0, null],
+        ["report", ["load"], null, null],
     ]);
     assert_eq!(steps.collect::<Value>(), expected);
+    // That makes 0 retries the default.
+    assert_eq!(task["delivery"], "at_most_once");
     imported.assert_reports(&[
         "`dependent_jobs` lists x",
         "after-off: not carried over: its parent job off",
