@@ -21,7 +21,7 @@ pub(super) fn read(text: &str, closures: &mut Closures<'_>) -> Result<(), String
     check_count(text.lines().count()).map_err(|failure| failure.message)?;
     let order = Order::of(text, closures.args.date_order);
     let (mut table, mut titles) = (None, Vec::<Line>::new());
-    let (mut has_years, mut has_yearly, mut has_dated) = (false, false, false);
+    let (mut has_years, mut has_yearly) = (false, false);
     for line in lines(text) {
         let mut line = line?;
         let number = line.number;
@@ -62,7 +62,6 @@ pub(super) fn read(text: &str, closures: &mut Closures<'_>) -> Result<(), String
             (parsed.dates, has_years) = (vec![first, last], true);
         }
         let (name, is_yearly) = (printable(&parsed.name), first.year() == EVERY_YEAR);
-        has_dated |= !is_yearly;
         let table = match &mut table {
             Some(table) => table,
             None => table.insert(Table::new(&titles, &line, date_cell, closures)?),
@@ -103,11 +102,12 @@ pub(super) fn read(text: &str, closures: &mut Closures<'_>) -> Result<(), String
         }
         closures.report.line = None;
     }
-    if has_yearly && !has_dated {
+    if has_yearly {
         let comments = text.lines().filter(|line| is_comment(line)).map(printable);
         let titles = titles.iter().map(|title| printable(&title.cells.join(" ")));
         if let Some(heading) = titles.chain(comments).find(|it| mentions_a_year(it)) {
-            let message = "the dates are closed in every year, but this heading names a year";
+            let message =
+                "a date without a year is closed in every year, but this heading names one";
             closures.report.doubt(&heading, message);
         }
     }

@@ -345,6 +345,15 @@ pub(super) fn mentions_a_day(text: &str) -> bool {
     words.windows(2).any(|pair| matches!(day(pair), Ok(Some(_))))
 }
 
+/// Whether a text has a date without a year, such as `04-19` or `19-04`.
+pub(super) fn mentions_a_yearly_date(text: &str) -> bool {
+    let orders =
+        [DateOrder::Dmy, DateOrder::Mdy].map(|it| Order { given: Some(it), ..Order::default() });
+    let mut words =
+        text.split(|c: char| !c.is_ascii_digit() && c != '-').filter(|it| it.len() == 5);
+    words.any(|word| orders.iter().any(|order| matches!(date(word, order), Ok(Some(_)))))
+}
+
 fn separator(date: &str) -> Option<char> {
     date.chars().find(|c| "-/.".contains(*c))
 }

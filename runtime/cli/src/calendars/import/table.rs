@@ -7,7 +7,9 @@ use jiff::civil::{Date, Weekday};
 
 use super::closures::Closures;
 use super::condition::{Condition, fold, is_in};
-use super::row::{Line, mentions_a_date, mentions_a_day, names_an_end, starts_like_a_date};
+use super::row::{
+    Line, mentions_a_date, mentions_a_day, mentions_a_yearly_date, names_an_end, starts_like_a_date,
+};
 use super::{day_of, printable, review};
 
 /// A list with a row for this many days of one year has all days, or with a flag all weekdays.
@@ -96,6 +98,7 @@ impl Table {
                 || has_month
                 || mentions_a_date(&label, &[])
                 || mentions_a_day(&label)
+                || mentions_a_yearly_date(&label)
             {
                 doubtful.insert((title.number, label.clone()));
             }

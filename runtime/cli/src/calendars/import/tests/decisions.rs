@@ -42,6 +42,9 @@ fn yearly_date_that_may_belong_to_one_year_is_refused() {
         ("Since,Day\n2021,06-19", "--accept 2021"),
         ("04-19,A,2030", "--accept A,~2030"),
         ("Holidays 2030\n04-19,A", "--accept Holidays~2030"),
+        ("Holidays 2027\n04-19,Foo\n2027-05-03,Bar", "--accept Holidays~2027"),
+        ("2027\n04-19,Foo\n2028-05-03,Bar", "--accept 2027"),
+        ("# Holidays 2027\n2027-03-26\n12-25", "--accept #~Holidays~2027"),
         ("# 2030\n04-19,A\n# 2031\n04-11,A", "--accept #~2030"),
         ("04-19,Good Friday", "--accept Good~Friday"),
         (&ics(&["SUMMARY:Easter | DTSTART:20270328 | RRULE:FREQ=YEARLY"]), "--accept Easter"),
@@ -49,8 +52,18 @@ fn yearly_date_that_may_belong_to_one_year_is_refused() {
         let output = decided(text, "in every year", option);
         assert!(output.closed.iter().any(|it| &it[2..3] == "-"), "{text}");
     }
-    assert_eq!(closed("", "# Holidays 2027\n2027-03-26\n12-25").len(), 2);
+    assert_eq!(closed("", "# Holidays\n2027-03-26\n12-25").len(), 2);
     assert_refused("", "26-03-2027\n01-05", "01-05 is ambiguous");
+}
+
+#[test]
+fn title_with_a_yearly_date_is_refused() {
+    for title in ["2030 04-19 Good Friday", "2030 19-04 Good Friday", "Spring (04-19)"] {
+        let option = format!("--omit {}", title.replace(' ', "~"));
+        let output = decided(&format!("{title}\n2027-05-03 X"), "may be a holiday", &option);
+        assert_eq!(output.closed, ["2027-05-03 X"]);
+    }
+    assert_eq!(closed("", "Holidays 2027-28\n2027-05-03 X"), ["2027-05-03 X"]);
 }
 
 #[test]
