@@ -181,7 +181,11 @@ fn cancel_delete_and_erase_select_schedules_only_on_request() -> Result<()> {
                     reply["first"] == json!([id]) && reply[count] == 1,
                     "{act} {body}: {reply}"
                 );
-                ensure!(reply["refused"] == 0 && reply["kept_steps"] == 1, "{act} {body}: {reply}");
+                let refused = if act == "erase" { &reply["kept_schedules"] } else { &json!(0) };
+                ensure!(
+                    reply["refused"] == *refused && reply["kept_steps"] == 1,
+                    "{act} {body}: {reply}"
+                );
             }
         }
     }
@@ -190,6 +194,11 @@ fn cancel_delete_and_erase_select_schedules_only_on_request() -> Result<()> {
     check_status(cluster, "ended over", "cancelled")?;
     let spared = shell(cluster, "dtask task delete --status cancelled --yes")?;
     contains(&spared, &["not changed: 2 schedules", "use --recurring"])?;
+    let spared = shell(cluster, "dtask task delete --all --dry-run")?;
+    contains(&spared, &["replace --all with --recurring", "deletes active schedules", "--status"])?;
+    let refused = shell_with(cluster, "dtask task erase --name over --yes", "", 4)?;
+    contains(&refused, &["0 erased, 1 refused", "over: ", "with the filter `recurring`"])?;
+    shell(cluster, "dtask task erase --name over --one-off --yes")?;
 
     submit(cluster, json!([one_off("once", "mail")]))?;
     shell(cluster, "dtask task cancel once")?;

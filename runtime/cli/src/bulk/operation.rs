@@ -122,8 +122,11 @@ pub(crate) async fn run(
         let dry = v1::ActOnTasksRequest { dry_run: true, ..request.clone() };
         let seen = send(client, &dry).await?;
         let filter = request.search.as_ref().or(request.filter.as_ref());
-        if seen.kept_schedules > 0 && filter.is_none_or(|it| !it.one_off) {
-            out::note("note: to select schedules instead, use --recurring or their ids");
+        if !by_id && filter.is_none_or(|it| !(it.one_off || it.recurring || it.failing)) {
+            check_schedules_are_spared(act, &seen)?;
+            if seen.kept_schedules > 0 {
+                out::note(&report::how_to_select_schedules(act, request.all));
+            }
         }
         let is_empty = seen.count + seen.refused == 0 && !seen.capped;
         if dry_run || is_empty && !by_id {
@@ -183,6 +186,18 @@ pub(crate) async fn run(
         return Err(Failure { message, ..failure });
     }
     Ok(())
+}
+
+/// Fails if the preview of a filter that does not ask for schedules would end some. A node of
+/// release 0.4.0 spares them only with `one_off`.
+fn check_schedules_are_spared(act: Act, seen: &v1::ActOnTasksResponse) -> Result<(), Failure> {
+    if seen.schedule_count() == 0 || !matches!(act, Act::Cancel | Act::Delete | Act::Erase) {
+        return Ok(());
+    }
+    let (verb, schedules) = (report::words(act).0, counted(seen.schedule_count(), "schedule"));
+    let message =
+        format!("the node is older than 0.5.0 and would {verb} {schedules}; nothing was done");
+    Err(Failure::usage(message).hint("pass --one-off to leave schedules alone"))
 }
 
 /// Sends the operation page by page, and reports progress.
@@ -284,6 +299,21 @@ pub(crate) fn confirm(question: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn preview_that_would_end_schedules_is_refused() {
+        let seen =
+            |count| v1::ActOnTasksResponse { schedule_count: Some(count), ..Default::default() };
+        for act in [Act::Cancel, Act::Delete, Act::Erase] {
+            let error =
+                check_schedules_are_spared(act, &seen(2)).expect_err("a refusal").to_string();
+            assert!(error.contains("2 schedules") && error.contains("--one-off"), "{error}");
+            assert_eq!(check_schedules_are_spared(act, &seen(0)), Ok(()));
+        }
+        for act in [Act::Pause, Act::Resume, Act::Retry] {
+            assert_eq!(check_schedules_are_spared(act, &seen(2)), Ok(()));
+        }
+    }
 
     #[test]
     fn interrupted_operation_does_not_claim_no_effect() {

@@ -119,6 +119,19 @@ fn kept(answer: &v1::ActOnTasksResponse) -> Option<String> {
     (!kept.is_empty()).then(|| format!("not changed: {}", kept.join(" and ")))
 }
 
+/// The note that says how to select the schedules that a filter, or `--all`, has spared.
+pub(super) fn how_to_select_schedules(act: Act, all: bool) -> String {
+    let option = if all { "replace --all with --recurring" } else { "use --recurring" };
+    let ended = match act {
+        Act::Delete => {
+            "; --recurring deletes active schedules, unless you select ended ones with a finished \
+             --status such as cancelled"
+        }
+        Act::Unspecified | Act::Cancel | Act::Retry | Act::Erase | Act::Pause | Act::Resume => "",
+    };
+    format!("note: to select schedules instead, pass their ids or {option}{ended}")
+}
+
 /// Joins ids, and adds `…` if they are fewer than `total`.
 fn listed<'a>(ids: impl IntoIterator<Item = &'a String>, total: u32) -> String {
     let mut ids: Vec<_> = ids.into_iter().map(String::as_str).collect();

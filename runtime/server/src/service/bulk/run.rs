@@ -209,7 +209,7 @@ impl<'a> BulkRun<'a> {
             return Ok(false);
         }
         if spares_schedules(request, &self.which)
-            && self.api.keep_if_scheduled(task, counted).await?
+            && self.api.keep_if_scheduled(request, task, counted).await?
         {
             return Ok(false);
         }

@@ -7,6 +7,7 @@ use dtask_core::spec::role::{self, Role};
 use dtask_proto::v1::{self, Act, TaskStatus};
 use tonic::Code;
 
+use super::response::refuse;
 use crate::convert::spec::check_one_off;
 use crate::convert::views::is_schedule;
 use crate::service::Api;
@@ -26,11 +27,19 @@ impl Api {
     /// checked here and not in the list, so that the response can say what was kept.
     pub(super) async fn keep_if_scheduled(
         &self,
+        request: &v1::ActOnTasksRequest,
         task: &v1::Task,
         response: &mut v1::ActOnTasksResponse,
     ) -> Result<bool, ApiError> {
         if is_schedule(task) {
             response.kept_schedules += 1;
+            // A caller that checks only `refused` must learn that matching data is still stored.
+            if request.act() == Act::Erase && !is_one_off(request) {
+                let detail = "the task is a schedule; when it has ended, erase it by its id or \
+                              with the filter `recurring`";
+                let error = ApiError::invalid("filter", detail, "set `one_off` to skip schedules");
+                refuse(response, v1::RefusedTask { id: task.id.clone(), error: Some(error.0) });
+            }
             return Ok(true);
         }
         let Some(id) = owner_of(&task.id).filter(|_| task.finished_at.is_none()) else {
