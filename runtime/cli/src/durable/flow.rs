@@ -284,7 +284,7 @@ pub(crate) fn halt_attempt(failure: Failure) -> Failure {
 }
 
 /// Has the worker end the attempt and kill the script. If the worker is unreachable, or the script
-/// has left the attempt's process group, this process kills its own group.
+/// has left the attempt's session, this process kills its own group.
 async fn abort(channel: Option<Channel>, stop: Stop) -> Failure {
     let (request, failure) = match stop {
         Stop::Refuse(failure) => (Request::Refuse, failure),

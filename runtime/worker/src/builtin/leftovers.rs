@@ -9,7 +9,8 @@ use dtask_core::spec::text::format_duration_ms;
 use dtask_core::worker::HandlerSignal;
 use rustix::process::Pid;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::process_session::ProcessSession;
 use crate::Grace;
@@ -27,12 +28,13 @@ pub(super) const ESCAPED: &str = "a daemon (as under `setsid`) kept the command'
 
 /// Waits until the rest of the session has exited or has had SIGKILL, after its first process has
 /// exited. `signals` are the worker's requests to stop the attempt, and `received` is the last one
-/// so far.
+/// so far. `blocked` is as in [`child_grace`].
 ///
 /// Returns an error for the attempt if the command exited by itself and its children were killed.
 pub(super) async fn wait(
     session: &ProcessSession,
     grace: Grace,
+    blocked: &watch::Sender<u8>,
     signals: &mut UnboundedReceiver<HandlerSignal>,
     received: Option<HandlerSignal>,
 ) -> Option<String> {
@@ -48,7 +50,7 @@ pub(super) async fn wait(
         () = none_left(|| session.leftovers()) => return None,
         // A closed channel means that the worker is gone.
         signal = signals.recv() => Some(signal.unwrap_or(HandlerSignal::Kill)),
-        () = sleep(grace.child) => None,
+        () = child_grace(grace, blocked) => None,
     };
     let processes = describe(session.leftovers())?;
     let mut exited = false;
@@ -60,16 +62,41 @@ pub(super) async fn wait(
         session.signal(HandlerSignal::Kill);
     }
     Some(match requested {
-        Some(_) => format!("killed {processes} when the attempt was stopped"),
+        Some(_) => stopped(&processes),
         None => overdue(&processes, grace, "the command exited"),
     })
 }
 
 /// Waits for the background work of a durable script that is about to be killed, because a
 /// replay skips the step that started it. Returns an error for the attempt if some is left.
-pub(super) async fn wait_for_orphans(session: Pid, grace: Grace) -> Option<String> {
-    timeout(grace.child, none_left(|| members::orphans(session))).await.err()?;
+///
+/// It first sets `if_stopped` to the error for a stop during the wait, which kills that work too.
+pub(super) async fn wait_for_orphans(
+    session: Pid,
+    grace: Grace,
+    blocked: &watch::Sender<u8>,
+    if_stopped: &mut Option<String>,
+) -> Option<String> {
+    *if_stopped = Some(stopped(&describe(members::orphans(session))?));
+    tokio::select! {
+        biased;
+        () = none_left(|| members::orphans(session)) => return None,
+        () = child_grace(grace, blocked) => {}
+    }
     Some(overdue(&describe(members::orphans(session))?, grace, "the script's last call"))
+}
+
+/// Resolves when the child grace period has passed. `blocked` counts the pipes that wait for an
+/// attached reader. The period is paused while any does, because a child may be unable to write.
+async fn child_grace(grace: Grace, blocked: &watch::Sender<u8>) {
+    let (mut blocked, mut left) = (blocked.subscribe(), grace.child);
+    while blocked.wait_for(|pipes| *pipes == 0).await.is_ok() {
+        let began = Instant::now();
+        if timeout(left, blocked.changed()).await.is_err() {
+            return;
+        }
+        left = left.saturating_sub(began.elapsed());
+    }
 }
 
 /// Whether the session becomes empty before the worker asks for SIGKILL.
@@ -119,6 +146,10 @@ fn describe(found: io::Result<Vec<Member>>) -> Option<String> {
         1 => Some(format!("1 child process ({names})")),
         count => Some(format!("{count} child processes ({names}{more})")),
     }
+}
+
+fn stopped(processes: &str) -> String {
+    format!("killed {processes} when the attempt was stopped")
 }
 
 fn overdue(processes: &str, grace: Grace, event: &str) -> String {

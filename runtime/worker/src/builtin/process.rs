@@ -136,6 +136,8 @@ struct OutputPump<'a> {
     mask: &'a SecretMask,
     /// The limit for `written`, which rises as an attached client reads.
     allowed: watch::Receiver<u64>,
+    /// The number of pipes that wait for `allowed` to rise.
+    blocked: watch::Sender<u8>,
     /// The total size of the output that has been logged.
     written: AtomicU64,
     /// Becomes true when the session has exited.
@@ -238,7 +240,7 @@ impl ProcessSpec {
         let mut delays = RequestedDelays::default();
         let mut stderr_tail = StderrTail::default();
         let is_cut_off = AtomicBool::new(false);
-        let (id, mut killed_orphans) = (session.id(), None);
+        let (id, mut killed_orphans, mut stopped_orphans) = (session.id(), None, None);
         let (status, killed) = {
             let (exited, over) = watch::channel(false);
             let read_bytes = if self.attached { READ_ATTACHED_BYTES } else { READ_BYTES };
@@ -247,6 +249,7 @@ impl ProcessSpec {
                 log: events.log(),
                 mask: &self.mask,
                 allowed,
+                blocked: watch::Sender::new(0),
                 written,
                 over,
                 read_bytes,
@@ -270,12 +273,22 @@ impl ProcessSpec {
             let mut pipes = std::pin::pin!(async { tokio::join!(out, err, stdin, report) });
             let mut piped = false;
             let ended = {
-                let mut ended = std::pin::pin!(supervise(&mut session, self.grace, &mut requests));
+                let (grace, blocked) = (self.grace, &pump.blocked);
+                let mut ended =
+                    std::pin::pin!(supervise(&mut session, grace, blocked, &mut requests));
                 let mut calls = std::pin::pin!(async {
                     if let Some((flow, listener)) = flow.as_mut().zip(listener.as_ref()) {
                         flow.serve(listener, pump.log, pump.mask).await;
                         if flow.may_continue_later() {
-                            killed_orphans = leftovers::wait_for_orphans(id, self.grace).await;
+                            killed_orphans = leftovers::wait_for_orphans(
+                                id,
+                                grace,
+                                blocked,
+                                &mut stopped_orphans,
+                            )
+                            .await;
+                            // A later stop has not killed them.
+                            stopped_orphans.take_if(|_| !flow.is_stopping());
                         }
                         kill();
                     }
@@ -323,16 +336,20 @@ impl ProcessSpec {
             ending.error = format!("{}: {line}", ending.error).into();
         }
         events.log().write(self.mask.note()).await;
+        let replay_skips_work = flow.as_ref().is_some_and(|flow| flow.has_completed_body());
         if let Some(flow) = flow {
+            killed_orphans = killed_orphans.or(stopped_orphans.filter(|_| flow.is_stopping()));
             ending = flow.finish(ending, delays);
         }
         // A run that has diverged stays open, so that a deploy can repair it.
         let killed =
             killed.or(killed_orphans).filter(|_| ending.suspension != Some(Suspension::Diverged));
-        if killed.is_some() {
-            // A retry would repeat the finished work, and be cut off in the same way.
+        if killed.is_some() && (ending.succeeded || replay_skips_work) {
+            // A retry would repeat the finished work, and be cut off in the same way. A replay
+            // would succeed without the killed work, so not even a stop may lead to one.
             let HandlerExit { exit_code, output, error, .. } = ending;
             ending = HandlerExit { exit_code, output, ..HandlerExit::failure(error, false) };
+            ending.conclusive = replay_skips_work;
         }
         let escaped = is_cut_off.into_inner().then(|| leftovers::ESCAPED.to_owned());
         for note in killed.into_iter().chain(escaped) {
@@ -377,6 +394,7 @@ impl ProcessSpec {
 async fn supervise(
     session: &mut ProcessSession,
     grace: Grace,
+    blocked: &watch::Sender<u8>,
     signals: &mut mpsc::UnboundedReceiver<HandlerSignal>,
 ) -> Option<(io::Result<ExitStatus>, Option<String>)> {
     let mut received = None;
@@ -393,7 +411,7 @@ async fn supervise(
             },
         }
     }
-    let killed = leftovers::wait(session, grace, signals, received).await;
+    let killed = leftovers::wait(session, grace, blocked, signals, received).await;
     Some((session.reap().await, killed))
 }
 
@@ -456,8 +474,10 @@ impl OutputPump<'_> {
         let Some(pipe) = pipe.filter(|_| !data.is_empty()) else { return };
         let written = self.written.load(Ordering::Relaxed);
         if *self.allowed.borrow() <= written {
+            self.blocked.send_modify(|pipes| *pipes += 1);
             // An error means that the attempt has finished.
             let _ = self.allowed.clone().wait_for(|allowed| *allowed > written).await;
+            self.blocked.send_modify(|pipes| *pipes -= 1);
         }
         self.written.fetch_add(write_cost(data.len()), Ordering::Relaxed);
         self.log.write_to(pipe, data).await;

@@ -1,5 +1,5 @@
 //! Child processes that outlive their command: the worker waits for them, then kills them and
-//! fails the attempt.
+//! fails an attempt that would have succeeded.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::processes::{TestAttempt, is_alive, wait_for_exit, wait_for_file};
 use super::*;
+use crate::flow_wire::{Channel, Input, Operation, Reply, Request};
 use crate::runner::RERUN_REQUESTED;
 use crate::{Grace, Handlers};
 
@@ -44,7 +45,7 @@ async fn child_processes_finish_and_their_output_is_captured() {
 }
 
 #[tokio::test]
-async fn child_that_outlives_the_grace_period_fails_the_attempt_permanently() {
+async fn child_that_outlives_the_grace_period_turns_only_a_success_into_a_permanent_failure() {
     let short = Duration::from_millis(50);
     let rerun = r#"echo '{"again_after":"1s"}' >> $DTASK_TASK_REPORT;"#;
     for (setup, kill_grace, exit_code, prefix) in [
@@ -64,11 +65,87 @@ async fn child_that_outlives_the_grace_period_fails_the_attempt_permanently() {
         let note = "killed 1 child process (sleep) still running 50ms after the command exited \
                     (--child-grace); use `wait` to let background work finish, and `kill` an idle \
                     helper or start it with `setsid`";
-        assert_eq!((ending.succeeded, ending.retryable, ending.again_after), (false, false, None));
+        assert_eq!((ending.succeeded, ending.retryable), (false, exit_code != 0));
+        assert_eq!(ending.again_after, (exit_code == 75).then_some(Duration::from_secs(1)));
         assert_eq!(ending.exit_code, Some(exit_code));
         assert_eq!(&*ending.error, format!("{prefix}{note}"));
         assert_eq!(log, format!("[dtask: {note}]\n"));
         wait_for_exit(&wait_for_file(&directory.path().join("pid")).await).await;
+    }
+}
+
+#[tokio::test]
+async fn grace_period_is_paused_while_output_waits_for_an_attached_reader() {
+    let child = Duration::from_secs(1);
+    let handlers = Handlers::new().grace(Grace { child, kill: FOREVER }).exec().expect("the first");
+    let argv = ["sh", "-c", "head -c 300000 /dev/zero &"];
+    let payload = serde_json::json!({"argv": argv, "attached": true}).to_string();
+    let first_run = Assignment { run: RunNumber(1), ..assignment(5, "exec", payload) };
+    let mut attempt = TestAttempt::begin(&handlers, first_run);
+    attempt.allow(0);
+    tokio::time::sleep(child * 2).await;
+    attempt.allow(u64::MAX);
+    let (ending, log) = attempt.end().await;
+    assert_eq!((ending.succeeded, &*ending.error, log.len()), (true, "", 300_000));
+}
+
+#[tokio::test]
+async fn stop_during_the_wait_for_orphans_is_final_if_a_replay_would_skip_a_step() {
+    for code in [0, 1] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let grace = Grace { child: FOREVER, kill: FOREVER };
+        let handlers = Handlers::new().grace(grace).exec().expect("the first handler");
+        let argv = ["sh", "-c", "(sleep 300 &); echo $DTASK_TASK_FLOW > socket; exec sleep 300"];
+        let payload = serde_json::json!({"argv": argv, "cwd": directory.path()}).to_string();
+        let journal = Some(Default::default());
+        let mut attempt =
+            TestAttempt::begin(&handlers, Assignment { journal, ..assignment(5, "exec", payload) });
+        let socket = wait_for_file(&directory.path().join("socket")).await;
+        let calls = async {
+            let mut channel = Channel::connect(Path::new(socket.trim())).await.expect("a socket");
+            let operation = Operation::Step { name: "upload".into(), input: Input::default() };
+            channel.send(&Request::Begin { depth: 0, operation }, b"").await.expect("sent");
+            channel.receive::<Reply>().await.expect("a reply");
+            channel
+                .send(&Request::Exited { code, record_failure: false }, b"")
+                .await
+                .expect("sent");
+            if code == 0 {
+                channel.receive::<Reply>().await.expect("a reply");
+                channel = Channel::connect(Path::new(socket.trim())).await.expect("a socket");
+                channel.send(&Request::Restart, b"").await.expect("sent");
+            }
+            // No event marks the start of the wait.
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        };
+        tokio::select! {
+            () = calls => {}
+            () = attempt.logged("never") => {}
+        }
+        attempt.signal(HandlerSignal::Term);
+        let (ending, _) = attempt.end().await;
+        assert!(ending.error.ends_with("(sleep) when the attempt was stopped"), "{ending:?}");
+        assert_eq!(
+            (ending.conclusive, ending.retryable, ending.again_after),
+            (code == 0, code != 0, None)
+        );
+    }
+}
+
+#[tokio::test]
+async fn documented_trap_stops_loops_and_pipelines_and_keeps_the_exit_status() {
+    for shell in ["sh", "bash"] {
+        for helper in ["while :; do sleep 300; done", "sleep 300 | cat"] {
+            for code in [0, 3] {
+                let directory = tempfile::tempdir().expect("a directory");
+                let trap = r#"trap 'trap "" TERM; kill 0' EXIT"#;
+                let text = format!("{trap}; {helper} & sleep 0.2; exit {code}");
+                std::fs::write(directory.path().join("job"), text).expect("a file");
+                let script = format!("exec {shell} job");
+                let (ending, _) = begin(FOREVER, FOREVER, directory.path(), &script).end().await;
+                assert_eq!((ending.succeeded, ending.exit_code), (code == 0, Some(code)));
+            }
+        }
     }
 }
 

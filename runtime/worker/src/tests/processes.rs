@@ -51,6 +51,10 @@ impl TestAttempt {
         self.control.as_mut().expect("it runs").signal(signal);
     }
 
+    pub(super) fn allow(&mut self, limit: u64) {
+        self.control.as_mut().expect("it runs").allow(limit);
+    }
+
     pub(super) async fn logged(&mut self, text: &str) {
         while !String::from_utf8_lossy(&self.log).contains(text) {
             assert!(self.next().await, "the log {:?} lacks {text}", self.log);
@@ -76,6 +80,10 @@ impl TestAttempt {
             }
             Input::Saved { data, .. } => {
                 self.reports.push(text(&data).to_owned());
+                true
+            }
+            Input::Write { .. } => {
+                self.control.as_mut().expect("it runs").written(Ok(Default::default()));
                 true
             }
             Input::Finished { exit, .. } => {
@@ -162,7 +170,7 @@ async fn attached_command_blocks_at_its_output_limit() {
     }
     let held = attempt.log.len() as u64;
     assert!(held <= ATTACHED_HELD_MAX + (256 << 10), "{held} bytes were written");
-    attempt.control.as_mut().expect("it runs").allow(u64::MAX);
+    attempt.allow(u64::MAX);
     while attempt.next().await {}
     assert_eq!(attempt.log.len(), 20_000_011);
     assert_eq!(attempt.stderr, b"begun\ndone\n");

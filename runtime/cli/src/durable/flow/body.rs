@@ -86,15 +86,15 @@ async fn wait_or_stop(
     let closed = timeout(limits::STOP_GRACE + KILL_WAIT, exited);
     let (has_stopped, closed) = tokio::join!(stop(Vec::from_iter(pid)), closed);
     if !has_stopped || closed.is_err() {
-        // The script must not go on beside it. The end of the attempt kills its whole group.
+        // The script must not go on beside it. The end of the attempt kills its whole session.
         let message = format!("the step `{name}` timed out, and one of its processes did not stop");
         return Err(Failure::new(code::REFUSED, message));
     }
     Ok(None)
 }
 
-/// Ends these processes and their descendants, and returns whether all have exited. They cannot
-/// have a process group of their own, because the worker's signals must reach them too.
+/// Ends these processes and their descendants, and returns whether all have exited. They share the
+/// script's process group unless they start their own, so each is signalled by its id.
 async fn stop(mut processes: Vec<Pid>) -> bool {
     processes = with_descendants(&processes).unwrap_or(processes);
     for (signal, grace) in [(Signal::TERM, limits::STOP_GRACE), (Signal::KILL, KILL_WAIT)] {

@@ -55,6 +55,7 @@ pub(super) struct Flow {
     refused: Vec<(Caller, String)>,
     /// Set if the last call returned a recorded failure or a timeout.
     last_failure: Option<CallFailure>,
+    has_completed_body: bool,
     halt: Option<Halt>,
 }
 
@@ -126,6 +127,7 @@ impl Flow {
             connected: None,
             refused: Vec::new(),
             last_failure: None,
+            has_completed_body: false,
             halt: None,
         };
         Some((Box::new(flow), control))
@@ -179,7 +181,12 @@ impl Flow {
         }
     }
 
-    fn is_stopping(&self) -> bool {
+    /// Whether this attempt has completed a step or a loop iteration, which a replay skips.
+    pub(super) const fn has_completed_body(&self) -> bool {
+        self.has_completed_body
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::SeqCst)
     }
 
@@ -307,6 +314,8 @@ impl Flow {
                 retry.unwrap_or_else(|| Call::EndStep { failed: true, value: error.into() })
             }
         };
+        self.has_completed_body |=
+            matches!(call, Call::EndStep { .. } | Call::Next(_) | Call::Done(_));
         Ok(Some(self.replay.call(call)))
     }
 
