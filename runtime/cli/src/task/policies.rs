@@ -23,8 +23,8 @@ pub(crate) struct PolicyOptions {
     /// limit)
     #[arg(long, value_name = "DURATION", help_heading = "Retries and timeouts")]
     deadline: Option<String>,
-    /// What happens to a run whose worker is lost: at-least-once retries it, at-most-once fails it
-    /// [default: at-least-once; at-most-once for `dtask run` without retries]
+    /// What happens to a run whose worker is lost: at-least-once retries it, at-most-once fails it.
+    /// `dtask run` without retries defaults to at-most-once [default: at-least-once]
     #[arg(long, value_name = "RULE", help_heading = "Retries and timeouts")]
     delivery: Option<String>,
     /// Retries after attempts whose worker was lost, which then do not count against --max-retries
