@@ -114,11 +114,7 @@ async function confirm(at, verb, chosen, command, otherwise) {
         return say(`To ${verb} schedules, select their rows or use the Schedules tab`, 10_000);
       return say('This action does not apply to any of these tasks');
     }
-    const dialog = many(verb, chosen, seen, command);
-    // The dialog of a pause names its schedules in the undo command. A resume has no such command.
-    if (verb === 'resume' && seen.schedules?.length)
-      dialog.explains += ` Schedules to resume: ${seen.schedules.join(', ')}`;
-    await at.act(dialog);
+    await at.act(many(verb, chosen, seen, command));
     at.ui.chosen = [];
     at.draw();
   } catch (error) {
