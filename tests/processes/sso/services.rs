@@ -46,6 +46,12 @@ impl Fixture {
         node.args([&port.to_string(), CLIENT_SECRET, &cli_redirect]);
         node.arg(format!("{}/v1/sso/callback", site.url()));
         let provider = Process(spawn(node, site.path("provider.log").as_ref())?);
+        // A node that starts first would report the provider as unusable.
+        site.cluster.until(
+            "the provider, which `npm ci` in tests/web installs",
+            PATIENCE,
+            |_| Ok(TcpStream::connect(("127.0.0.1", port)).ok()),
+        )?;
         site.start(&format!(
             r#"
             cli_redirect = "{cli_redirect}"
@@ -62,11 +68,6 @@ impl Fixture {
         ))?;
         let browser = Browser::start("Europe/Paris")?;
         browser.set_viewport(1280, "light")?;
-        site.cluster.until(
-            "the provider, which `npm ci` in tests/web installs",
-            PATIENCE,
-            |_| Ok(TcpStream::connect(("127.0.0.1", port)).ok()),
-        )?;
         Ok(Self { site, browser, _provider: provider })
     }
 
