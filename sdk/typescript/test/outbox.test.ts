@@ -11,7 +11,7 @@ import { Client, DTaskError, FolderStore, Outbox, WaitTimeout, Worker, steps, ta
 import type { ClientOptions, Middleware, SubmitOptions, Submitted, WorkerOptions } from 'dtask';
 import { startScheduler, type Scheduler } from 'dtask/testing';
 import { Database, openSqlite, startPostgres } from './databases.js';
-import { dtask, freeAddress, kill, refusedBatch, start, temporary, until } from './kit.js';
+import { dtask, freeAddress, isListening, kill, refusedBatch, start, temporary, until } from './kit.js';
 import { warningsOf } from './warnings.js';
 
 const folder = temporary();
@@ -508,6 +508,7 @@ async function serve(t: TestContext, history: string): Promise<(...scope: string
   const places = ['--data', join(own, 'data'), '--peer', `1=${grpc}`, '--grpc', grpc, '--http', http];
   const node = start('serve', '--id', '1', '--cluster-key', key, '--history', history, ...places);
   t.after(() => kill(node).then(() => rmSync(own, { recursive: true })));
+  await until(() => isListening(grpc));
   return (...scope) => {
     dtask(
       'token',

@@ -92,7 +92,9 @@ describe('earlier work', { concurrency: true }, () => {
     const worker = supervise(t);
     const retried = (type: string, events: string, options: Parameters<typeof worker.submit>[2]) =>
       t.test(type, async () => {
-        const job = await worker.submit(type, 2_500, options);
+        // Work that is to be stopped must not end by itself first on a busy machine.
+        const duration = events === 'start start end' ? 15_000 : 2_500;
+        const job = await worker.submit(type, duration, options);
         assert.deepEqual([await job.result(), job.events()], ['done', events]);
       });
     await Promise.all([
