@@ -90,8 +90,8 @@ impl World {
         }
     }
 
-    /// Whether the leader may believe that no majority agrees. It learns of a repair only from the
-    /// next checkpoints that it receives (P5.3).
+    /// Whether the leader may still see no majority that agrees. It learns of a repair only from
+    /// the next checkpoints that it receives (P5.3).
     pub(super) fn may_seem_diverged(&self) -> bool {
         self.degradation.is_some_and(|odd| {
             let is_recent = odd.repaired_at.is_some_and(|at| self.at < at + REPAIR_SEEN_MICROS);
