@@ -127,7 +127,14 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
 
     prints(&cluster, "task retry order --from charge", 2, "`refund` has run")?;
     prints(&cluster, "task retry order", 2, "`refund` has failed")?;
+    run(&cluster, "queue pause default", 0)?;
     run(&cluster, &format!("task retry {refund}"), 0)?;
+    for line in
+        ["retry order", "retry order --all-steps", "retry order --from refund", "trigger order"]
+    {
+        prints(&cluster, &format!("task {line}"), 4, &format!("{refund} has not finished"))?;
+    }
+    run(&cluster, "queue resume default", 0)?;
     run(&cluster, &format!("task wait {refund}"), 1)?;
     for (line, note, repeated) in [
         ("task retry order --all-steps", "", "plan charge"),
@@ -143,6 +150,33 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
     }
     prints(&cluster, &format!("task retry {refund}"), 2, "may have run again")?;
     prints(&cluster, "task retry --type exec --status failed --yes", 4, "may have run again")?;
+    Ok(())
+}
+
+#[test]
+fn only_one_of_simultaneous_retries_of_a_run_and_its_compensation_is_accepted() -> Result<()> {
+    let mut cluster = start(Cluster::new(3)?)?;
+    cluster.start_worker("w1", 2)?;
+    let mut pairs = Vec::new();
+    for id in ["a", "b", "c"] {
+        submit(&cluster, id, "flow undo refund --max-retries 0 -- false; flow event go")?;
+        until_event_wait(&cluster, id)?;
+        run(&cluster, &format!("task cancel {id}"), 0)?;
+        prints(&cluster, &format!("task wait {id}"), 1, "compensation failed")?;
+        pairs.push([format!("{id}/retry?all_steps"), child(&cluster, id, "refund")? + "/retry"]);
+    }
+    run(&cluster, "queue pause default", 0)?;
+    for (first, paths) in pairs.iter().enumerate() {
+        let post = |which: usize| {
+            let (node, path) = ((first + which) % 3 + 1, format!("/v1/tasks/{}", paths[which]));
+            http::post(&cluster, node, &path, &json!({})).map(|it| it.status)
+        };
+        let statuses = std::thread::scope(|scope| {
+            let other = scope.spawn(|| post(1));
+            anyhow::Ok([post(0)?, other.join().expect("no panic")?])
+        })?;
+        ensure!(matches!(statuses, [200, 400] | [409, 200]), "{paths:?}: {statuses:?}");
+    }
     Ok(())
 }
 

@@ -18,6 +18,8 @@ use crate::edge::authn::Authenticator;
 #[derive(Debug)]
 pub struct NodeStatus {
     pub id: NodeId,
+    /// Orders the manual runs of durable tasks, which share it, and those of compensations.
+    pub(crate) durable_reruns: tokio::sync::RwLock<()>,
     is_leader: AtomicBool,
     leader: AtomicU64,
     term: AtomicU64,
@@ -40,6 +42,7 @@ impl NodeStatus {
     pub fn with_authenticator(authenticator: Arc<Authenticator>, id: NodeId) -> Self {
         Self {
             id,
+            durable_reruns: tokio::sync::RwLock::default(),
             is_leader: AtomicBool::new(false),
             leader: AtomicU64::new(0),
             term: AtomicU64::new(0),

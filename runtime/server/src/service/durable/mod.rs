@@ -8,7 +8,7 @@
 //! | `Api::journal` | The operation table, for `ListJournal` | `journal` |
 //! | `Api::send_event` | The operation table, for `SendEvent` | `events` |
 //! | `Api::run_with_journal` | The retry of a durable task | `retry` |
-//! | `Api::check_compensation_is_current` | Every trigger and retry | `retry` |
+//! | `Api::admit_rerun` | Every trigger and retry | `compensations` |
 //!
 //! `retry` reads the rows with `journal_copy`, and `repeated_work` checks what would run again.
 //!
@@ -37,6 +37,7 @@
 //! 5. The mutation carries those inputs. Run 2 replays `charge`, and runs `ship` again with the
 //!    idempotency key that it had in run 1.
 
+mod compensations;
 mod events;
 mod journal;
 mod journal_copy;

@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use dtask_client::api::ApiError;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::role::{self, Role};
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 use dtask_core::state::{
     CopyError, CopyTarget, JournalCopy, OwnPayload, Repeat, RunInput, copy_has_entries,
@@ -13,8 +12,7 @@ use dtask_history::read::RunQuery;
 
 use super::journal_copy::{ALL_STEPS, FROM_FAILED, PAGE_ROWS, incomplete};
 use super::repeated_work::hides_started_step;
-use crate::service::reads::one::optional;
-use crate::service::{Api, NotServed};
+use crate::service::Api;
 
 impl Api {
     /// The inputs of a finished run, with the part of its journal that is not repeated.
@@ -44,6 +42,9 @@ impl Api {
         let copy = self.read_journal(task, run, JournalCopy::new(repeat)).await?;
         if self.may_have_expired(task, view).await? {
             return Err(incomplete(run, "is older than its retention"));
+        }
+        if asked == Repeat::Failed && copy.is_compensated() {
+            self.check_no_compensation_is_retried(task).await?;
         }
         let mut effects = match asked {
             Repeat::Failed => self.repeated_effects(task, &copy).await?,
@@ -111,35 +112,6 @@ impl Api {
         let later = self.current_history().await?.runs(query).await;
         let later = later.map_err(|away| self.history_failed(&away))?;
         Ok(later.iter().any(|row| row.view.retry_of.is_some()))
-    }
-
-    /// Refuses to repeat a compensation once its task has run again, because it could undo that work.
-    pub(in crate::service) async fn check_compensation_is_current(
-        &self,
-        undo: &TaskView,
-    ) -> Result<(), NotServed> {
-        if Role::of(&undo.id) != Role::Compensation || undo.finished_at.is_none() {
-            return Ok(());
-        }
-        let Some(root) = optional(self.read_task(role::root_of(&undo.id), false).await)? else {
-            return Ok(());
-        };
-        // No attempt of a run starts after one of its own compensations.
-        let started = root.last_run.as_ref().and_then(|run| run.started_at);
-        let is_latest = root.runs_count == 1 || started.is_some_and(|at| at <= undo.created_at);
-        if is_latest && root.created_at <= undo.created_at {
-            return Ok(());
-        }
-        let detail = format!(
-            "{} may have run again since this compensation, which could undo that work",
-            root.id
-        );
-        Err(ApiError::invalid(
-            "id",
-            detail,
-            "if it is still needed, submit its type and payload as a new task",
-        )
-        .into())
     }
 }
 

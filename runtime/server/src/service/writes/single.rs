@@ -115,21 +115,16 @@ impl Api {
             self.check_run_payload(id, payload).await?;
         }
         let task = optional(self.read_task(id, false).await)?;
-        if let Some(task) = &task {
-            Box::pin(self.check_compensation_is_current(task)).await?;
-        }
+        let is_plain_retry = !own.all_steps && own.from_step.is_none();
+        let _admission = match &task {
+            Some(task) => Box::pin(self.admit_rerun(task, is_plain_retry)).await?,
+            None => None,
+        };
         let (mut stored_run, mut no_journal) = (None, None);
         if let Some(task) = &task
             && kind != RerunKind::Trigger
             && let Some(repeat) = own.repeated_calls(task)?
         {
-            // A journal can be long, so only the leader reads it.
-            if !self.status.is_leader()
-                && !self.context.forwarded
-                && let Some(leader) = self.leader_address().await
-            {
-                return Err(NotServed::Forward(leader));
-            }
             let input = Box::pin(self.run_with_journal(
                 task,
                 repeated_run(task, kind),
@@ -164,11 +159,11 @@ impl Api {
         let remedy = "wait for the current run to finish or cancel it, then try again";
         if stored_run.is_some() {
             let done = self.mutate(id, |past| mutation(past, stored_run.clone())).await;
-            let done = done.map_err(|no| match (no, no_journal) {
+            let done = done.map_err(|no| no.with_remedy(Reason::Running, remedy));
+            return done.map_err(|no| match (no, no_journal) {
                 (NotServed::Refused(it), Some(why)) if it.is(Reason::RunInputUnknown) => why.into(),
                 (no, _) => no,
             });
-            return done.map_err(|no| no.with_remedy(Reason::Running, remedy));
         }
         // The leader knows recent runs. For an older one it refuses, and is asked again with the stored run.
         for _ in 0..=HISTORY_READS_MAX {
