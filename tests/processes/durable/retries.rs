@@ -108,7 +108,7 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
     };
     let approve = until_child_waits(&cluster)?;
     prints(&cluster, &format!("task steps {approve}"), 0, "waiting")?;
-    prints(&cluster, "task retry order", 4, "unfinished run")?;
+    prints(&cluster, "task retry order", 4, "unfinished run; wait for")?;
     run(&cluster, "queue pause default", 0)?;
     prints(&cluster, "task cancel order", 0, "has not finished yet: the run was cancelled")?;
     run(&cluster, &format!("task wait {approve}"), 1)?;

@@ -18,8 +18,9 @@ use crate::edge::authn::Authenticator;
 #[derive(Debug)]
 pub struct NodeStatus {
     pub id: NodeId,
-    /// Orders the manual runs of durable tasks, which share it, and those of compensations.
-    pub(crate) durable_reruns: tokio::sync::RwLock<()>,
+    /// Orders the manual runs of a durable task and of its compensations. The index is a hash of
+    /// the task's id.
+    pub(crate) durable_reruns: [tokio::sync::Mutex<()>; 256],
     is_leader: AtomicBool,
     leader: AtomicU64,
     term: AtomicU64,
@@ -42,7 +43,7 @@ impl NodeStatus {
     pub fn with_authenticator(authenticator: Arc<Authenticator>, id: NodeId) -> Self {
         Self {
             id,
-            durable_reruns: tokio::sync::RwLock::default(),
+            durable_reruns: std::array::from_fn(|_| tokio::sync::Mutex::default()),
             is_leader: AtomicBool::new(false),
             leader: AtomicU64::new(0),
             term: AtomicU64::new(0),

@@ -1,29 +1,28 @@
 //! Keeps the manual retry of a compensation apart from a new run of its task, whose work it could
 //! undo. Whichever is requested second is refused.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::{Request, TaskFilter};
 use dtask_core::spec::role::{self, Role};
 use dtask_core::state::view::{TaskStatus, TaskView};
-use futures_util::future::Either;
-use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
+use tokio::sync::MutexGuard;
 use tonic::Code;
 
 use crate::service::reads::one::optional;
 use crate::service::replies::TaskPage;
 use crate::service::{Api, NotServed};
 
-/// Must be held until the run has been created, so that the other kind of request sees that run.
-type Admission<'a> = Either<RwLockReadGuard<'a, ()>, RwLockWriteGuard<'a, ()>>;
-
 impl Api {
     /// Checks the trigger or retry of a task. Only the leader serves that of a durable task or a
-    /// compensation, because it orders the two, and because a journal can be long.
+    /// compensation, because it orders the two, and because a journal can be long. Hold the
+    /// guard until the run has been created, so that the other request sees that run.
     pub(in crate::service) async fn admit_rerun(
         &self,
         task: &TaskView,
         is_plain_retry: bool,
-    ) -> Result<Option<Admission<'_>>, NotServed> {
+    ) -> Result<Option<MutexGuard<'_, ()>>, NotServed> {
         let is_compensation = Role::of(&task.id) == Role::Compensation;
         if !is_compensation && !task.profile.conditions().needs.durable {
             return Ok(None);
@@ -34,21 +33,19 @@ impl Api {
         {
             return Err(NotServed::Forward(leader));
         }
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(role::root_of(&task.id));
+        let guard = self.status.durable_reruns[usize::from(hash as u8)].lock().await;
+        let status = task.last_run.as_ref().map(|it| it.status);
         if is_compensation {
-            let admission = self.status.durable_reruns.write().await;
             self.check_compensation_is_current(task).await?;
-            return Ok(Some(Either::Right(admission)));
-        }
-        let admission = self.status.durable_reruns.read().await;
-        // The check scans all tasks, so a plain retry makes it only if its journal has a compensation.
-        let has_succeeded =
-            task.last_run.as_ref().is_some_and(|it| it.status == TaskStatus::Succeeded);
-        if !is_plain_retry && !has_succeeded {
+        } else if !is_plain_retry && status != Some(TaskStatus::Succeeded) {
             self.check_no_compensation_is_retried(task).await?;
         }
-        Ok(Some(Either::Left(admission)))
+        Ok(Some(guard))
     }
 
+    /// This scans all tasks in memory. A plain retry, which a bulk action makes for each task,
+    /// therefore calls it only if the journal leaves a doubt.
     pub(super) async fn check_no_compensation_is_retried(
         &self,
         task: &TaskView,
@@ -81,9 +78,6 @@ impl Api {
 
     /// Refuses to repeat a compensation once its task has run again, because it could undo that work.
     async fn check_compensation_is_current(&self, undo: &TaskView) -> Result<(), NotServed> {
-        if undo.finished_at.is_none() {
-            return Ok(());
-        }
         let Some(root) = optional(self.read_task(role::root_of(&undo.id), false).await)? else {
             return Ok(());
         };

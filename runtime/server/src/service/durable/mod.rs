@@ -44,4 +44,4 @@ mod journal_copy;
 mod repeated_work;
 mod retry;
 
-pub(super) use retry::{other_payload, unusable};
+pub(super) use retry::{WHILE_RUNNING, other_payload, unusable};

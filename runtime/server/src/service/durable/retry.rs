@@ -2,7 +2,7 @@
 //! the retry is refused.
 
 use bytes::Bytes;
-use dtask_client::api::ApiError;
+use dtask_client::api::{ApiError, Reason};
 use dtask_core::id::RunNumber;
 use dtask_core::state::view::{RunView, TaskStatus, TaskView};
 use dtask_core::state::{
@@ -12,7 +12,11 @@ use dtask_history::read::RunQuery;
 
 use super::journal_copy::{ALL_STEPS, FROM_FAILED, PAGE_ROWS, incomplete};
 use super::repeated_work::hides_started_step;
-use crate::service::Api;
+use crate::service::{Api, NotServed};
+
+/// The remedy for a trigger or retry of a task that has an unfinished run.
+pub(in crate::service) const WHILE_RUNNING: &str =
+    "wait for the current run to finish or cancel it, then try again";
 
 impl Api {
     /// The inputs of a finished run, with the part of its journal that is not repeated.
@@ -43,14 +47,15 @@ impl Api {
         if self.may_have_expired(task, view).await? {
             return Err(incomplete(run, "is older than its retention"));
         }
-        if asked == Repeat::Failed && copy.is_compensated() {
+        let is_latest = run.0 == task.runs_count;
+        let repeats_child = || copy.repeated_children(&task.id, false).next().is_some();
+        if asked == Repeat::Failed && (copy.is_compensated() || !is_latest || repeats_child()) {
             self.check_no_compensation_is_retried(task).await?;
         }
         let mut effects = match asked {
             Repeat::Failed => self.repeated_effects(task, &copy).await?,
             Repeat::From(_) | Repeat::All => Vec::new(),
         };
-        let is_latest = run.0 == task.runs_count;
         // An earlier retry may have used the keys, and then have been compensated.
         let keeps_keys = is_latest || !self.may_have_been_retried(task, view).await?;
         if !keeps_keys && asked == Repeat::Failed {
@@ -212,5 +217,6 @@ pub(in crate::service) fn other_payload(detail: impl Into<String>) -> ApiError {
 }
 
 fn unfinished() -> ApiError {
-    crate::convert::rejected(dtask_core::api::Rejection::Running)
+    let error = crate::convert::rejected(dtask_core::api::Rejection::Running);
+    NotServed::from(error).with_remedy(Reason::Running, WHILE_RUNNING).into_error()
 }

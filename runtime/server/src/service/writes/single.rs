@@ -17,7 +17,7 @@ use tonic::Code;
 use crate::convert::check::payload_error;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
-use crate::service::durable::{other_payload, unusable};
+use crate::service::durable::{WHILE_RUNNING, other_payload, unusable};
 use crate::service::idempotency::checked_request_id;
 use crate::service::reads::one::{CATCH_UP_MAX, optional};
 use crate::service::reads::runs::repeated_run;
@@ -156,10 +156,9 @@ impl Api {
                 stored_run,
             })
         };
-        let remedy = "wait for the current run to finish or cancel it, then try again";
         if stored_run.is_some() {
             let done = self.mutate(id, |past| mutation(past, stored_run.clone())).await;
-            let done = done.map_err(|no| no.with_remedy(Reason::Running, remedy));
+            let done = done.map_err(|no| no.with_remedy(Reason::Running, WHILE_RUNNING));
             return done.map_err(|no| match (no, no_journal) {
                 (NotServed::Refused(it), Some(why)) if it.is(Reason::RunInputUnknown) => why.into(),
                 (no, _) => no,
@@ -174,7 +173,7 @@ impl Api {
                         found => stored_run = found,
                     }
                 }
-                done => return done.map_err(|no| no.with_remedy(Reason::Running, remedy)),
+                done => return done.map_err(|no| no.with_remedy(Reason::Running, WHILE_RUNNING)),
             }
         }
         Err(ApiError::busy("the task kept starting new runs; specify which run to retry").into())
