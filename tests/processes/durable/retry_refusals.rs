@@ -30,12 +30,13 @@ fn child_that_may_have_had_an_effect_starts_again_only_on_request() -> Result<()
     let plain = format!(r#"--max-retries 0 -- sh -c 'echo paid >> $0; {is_second}' "$TRACE""#);
     let durable = format!(
         r#"--durable --max-retries 0 -- sh -c '
+            dtask flow step hold -- true
             dtask flow step pay -- sh -c "echo paid >> $0"; {is_second}' "$TRACE""#
     );
     let nested = format!(r#"--durable -- dtask flow call inner {plain}"#);
     let cases = [
         ("plain", &plain, "start again with a new id"),
-        ("durable", &durable, "and so repeat `pay`"),
+        ("durable", &durable, "and so repeat `hold`, `pay`"),
         ("nested", &nested, "the child `inner`"),
         ("orphan", &durable, "history no longer has it"),
     ];

@@ -20,6 +20,29 @@ pub(super) fn hides_started_step(task: &TaskView, run: &JournalCopy) -> bool {
     &*task.profile.kind == "http" && !run.shows_starts()
 }
 
+/// The start of a refusal. The step that no list of the journal shows comes first, because the rest
+/// can be cut off.
+pub(super) fn describe_work(run: &JournalCopy) -> String {
+    let doubt = run.unrecorded_step().map_or_else(String::new, |step| {
+        format!("`{step}` has no recorded outcome, and may have had its effect; ")
+    });
+    match list_calls(run) {
+        calls if calls.is_empty() => doubt,
+        calls => format!("{doubt}a retry would repeat {calls}: "),
+    }
+}
+
+/// Names the calls that have had an effect or may have.
+fn list_calls(run: &JournalCopy) -> String {
+    const NAMED_MAX: usize = 12;
+    let calls = run.work();
+    let named = Vec::from_iter(calls.iter().take(NAMED_MAX).map(|it| format!("`{it}`"))).join(", ");
+    match calls.len().saturating_sub(NAMED_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
 impl Api {
     /// Describes one call of each kind, so that a caller who accepts one risk knows of the others.
     pub(super) async fn repeated_effects(
@@ -92,16 +115,11 @@ impl Api {
                 let Some(journal) = self.journal_of_child(&task).await? else {
                     return describe("may repeat steps, and history no longer has its journal");
                 };
-                if let Some(
-                    RepeatedWork::Harmful(call)
-                    | RepeatedWork::Done(call)
-                    | RepeatedWork::KeyInDoubt(call)
-                    | RepeatedWork::InDoubt(call),
-                ) = journal.repeated_work(child.is_covered).first()
-                {
+                if !journal.repeated_work(child.is_covered).is_empty() {
+                    let calls = list_calls(&journal);
+                    let calls = if calls.is_empty() { "its calls" } else { &calls };
                     return describe(&format!(
-                        "would start again with new idempotency keys, and so repeat `{call}`, \
-                         which may not have been undone"
+                        "would start again with new idempotency keys, and so repeat {calls}"
                     ));
                 }
                 if hides_started_step(&task, &journal) && !child.is_covered {

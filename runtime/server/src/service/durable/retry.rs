@@ -11,7 +11,7 @@ use dtask_core::state::{
 use dtask_history::read::RunQuery;
 
 use super::journal_copy::{ALL_STEPS, FROM_FAILED, PAGE_ROWS, incomplete};
-use super::repeated_work::hides_started_step;
+use super::repeated_work::{describe_work, hides_started_step};
 use crate::service::{Api, NotServed};
 
 /// The remedy for a trigger or retry of a task that has an unfinished run.
@@ -175,27 +175,12 @@ fn may_not_be_undone(causes: &str, work: &str) -> ApiError {
     ApiError::invalid("all_steps", format!("{work}{causes}"), hint)
 }
 
-/// The start of a refusal. The step that no list of the journal shows comes first, because the rest
-/// can be cut off.
-fn describe_work(run: &JournalCopy) -> String {
-    const NAMED_MAX: usize = 12;
-    let doubt = run.unrecorded_step().map_or_else(String::new, |step| {
-        format!("`{step}` has no recorded outcome, and may have had its effect; ")
-    });
-    let calls = run.work();
-    let named = Vec::from_iter(calls.iter().take(NAMED_MAX).map(|it| format!("`{it}`"))).join(", ");
-    match calls.len().saturating_sub(NAMED_MAX) {
-        _ if calls.is_empty() => doubt,
-        0 => format!("{doubt}a retry would repeat {named}: "),
-        more => format!("{doubt}a retry would repeat {named} and {more} more: "),
-    }
-}
-
 /// The refusal of a plain retry that [`FROM_FAILED`] would accept.
 fn may_repeat(effects: &[String]) -> ApiError {
     let hint = format!(
-        "if that is safe, pass `--from {FROM_FAILED}` (or `from_step`), which repeats only the calls \
-         that this retry would"
+        "check these calls and those of any other child (`dtask task steps`), and undo every effect \
+         that must not repeat, also of a call that failed; then pass `--from {FROM_FAILED}` (or \
+         `from_step`), which repeats only what this retry would"
     );
     ApiError::invalid("from_step", effects.join("; "), hint)
 }
