@@ -177,6 +177,12 @@ pub async fn send(
     Ok(HttpResponse { head, body, connection })
 }
 
+/// Whether the server may have received a request for which [`send`] returned this error.
+pub fn may_have_arrived(error: &BoxError) -> bool {
+    // Only the exchange on an open connection fails with this type.
+    error.is::<hyper::Error>()
+}
+
 async fn connect(tls: &TlsConnector, url: &Url) -> Result<Box<dyn Stream>, BoxError> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);

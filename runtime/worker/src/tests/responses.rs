@@ -62,6 +62,27 @@ async fn retry_after_is_reported_with_a_retryable_failure() {
 }
 
 #[tokio::test]
+async fn at_most_once_request_is_retried_only_if_its_outcome_is_known() {
+    let cases = [(None, true), (Some(""), false), (Some("502"), false), (Some("504"), false)];
+    for (status, is_known) in cases.into_iter().chain([(Some("503"), true)]) {
+        for at_most_once in [false, true] {
+            let (listener, host) = listen("http").await;
+            let listener = status.map(|status| (listener, status));
+            let task = request(&json!({"url": host, "method": "POST"}));
+            let attempt = begin(to(&[&host]), Assignment { at_most_once, ..task });
+            if let Some((listener, status)) = listener {
+                let head = format!("HTTP/1.1 {status} X\r\n\r\n");
+                drop(
+                    respond(&listener, if status.is_empty() { b"" } else { head.as_bytes() }).await,
+                );
+            }
+            let (ending, _) = attempt.end().await;
+            assert_eq!(ending.retryable, is_known || !at_most_once, "{status:?}: {ending:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn conflict_is_retried_from_the_second_attempt_on() {
     for (number, retryable) in [(1, false), (2, true), (3, true)] {
         let (ending, _) = attempt(number, post(), "409 Conflict\r\n\r\n").await;

@@ -13,7 +13,9 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use dtask_client::api::http::{EXAMPLE, HttpPayload, UrlSource, parse, parse_url};
 use dtask_client::cause::cause;
-use dtask_client::net::http::{HttpResponse, send, tls_connector, tls_connector_trusting};
+use dtask_client::net::http::{
+    HttpResponse, may_have_arrived, send, tls_connector, tls_connector_trusting,
+};
 use dtask_core::frame::Assignment;
 use dtask_core::limits;
 use dtask_core::spec::role::Role;
@@ -142,8 +144,11 @@ impl HttpSettings {
             let response = match sent {
                 Some(Ok(response)) => response,
                 Some(Err(error)) => {
-                    let error = format!("no response from {host}: {}", cause(&*error));
-                    return Some(HandlerExit::failure(error, true));
+                    let text = format!("no response from {host}: {}", cause(&*error));
+                    return Some(match assignment.at_most_once && may_have_arrived(&error) {
+                        true => outcome_unknown(&text),
+                        false => HandlerExit::failure(text, true),
+                    });
                 }
                 None => return Some(aborted()),
             };
@@ -166,7 +171,11 @@ impl HttpSettings {
                 code => matches!(code, 307 | 308),
             };
             let Some(location) = response.head.headers.get(LOCATION).filter(|_| followed) else {
-                let ending = failure(&response, &call.method, assignment.attempt > 1, summary);
+                let ending = match status.as_u16() {
+                    // A proxy reports that the server has not answered.
+                    502 | 504 if assignment.at_most_once => outcome_unknown(&summary),
+                    _ => failure(&response, &call.method, assignment.attempt > 1, summary),
+                };
                 log_error_body(response, mask, log, stop).await;
                 return Some(ending);
             };
@@ -178,6 +187,11 @@ impl HttpSettings {
         let error = format!("more than {REDIRECTS_MAX} redirects; use the final URL in the task");
         Some(HandlerExit::failure(error, false))
     }
+}
+
+/// Ends an at-most-once run whose request the server may have processed.
+fn outcome_unknown(problem: &str) -> HandlerExit {
+    HandlerExit::failure(format!("outcome_unknown: {problem}"), false)
 }
 
 fn aborted() -> HandlerExit {
