@@ -16,6 +16,7 @@ mod incident;
 mod kill;
 mod members;
 mod operating;
+mod private_files;
 mod public_api;
 mod releases;
 mod request;
