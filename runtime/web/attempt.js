@@ -1,6 +1,7 @@
 // One attempt: how it went, how long it waited and ran, what it printed.
 import { html, nothing, svg } from './vendor/lit-html/lit-html.js';
 import { bare } from './ansi.js';
+import { incomplete } from './calls.js';
 import { ending } from './ends.js';
 import { between, when } from './parts.js';
 import { attemptStatus, standing } from './shape.js';
@@ -138,7 +139,11 @@ export const log = (row, title = 'Log', above = nothing) =>
     }`;
 
 /** @param {unknown} output */
-const value = (output) => (typeof output === 'string' ? bare(output) : JSON.stringify(output, null, 2));
+const value = (output) =>
+  typeof output === 'string' ? bare(output) : incomplete(output) || JSON.stringify(output, null, 2);
 
 /** @param {string} text */
-const plainLines = (text) => plain(text.length > 100_000 ? `${text.slice(0, 100_000)}\n…` : text);
+const plainLines = (text) =>
+  plain(
+    text.length > 100_000 ? `${text.slice(0, 100_000)}\n… ${text.length - 100_000} more characters` : text,
+  );

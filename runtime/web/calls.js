@@ -19,12 +19,22 @@ const OTHER = ['buffered', 'forgotten', 'suspended', 'diverged', 'ending', 'rest
 /** More base64 than a row can show. */
 const VALUE_CHARS = 1200;
 
-/** A value that is not JSON, such as a command's output, arrives as base64. @param {any} value */
+const INEXACT = 'dtask-inexact:';
+
+/** A value that is not JSON, such as a step's output, arrives as base64. @param {string} base64 */
+const startOf = (base64) =>
+  new TextDecoder().decode(Uint8Array.from(atob(base64.slice(0, VALUE_CHARS)), (c) => c.charCodeAt(0)));
+
+/** The message to show instead of a value that was not stored exactly, or ''. @param {any} value */
+export function incomplete(value) {
+  const start = typeof value?.base64 === 'string' ? startOf(value.base64) : '';
+  return start.startsWith(INEXACT) ? `Not stored exactly: ${start.slice(INEXACT.length).split('\n')[0]}` : '';
+}
+
+/** @param {any} value */
 export function valueText(value) {
   if (typeof value?.base64 !== 'string') return value === null ? '' : JSON.stringify(value);
-  const start = atob(value.base64.slice(0, VALUE_CHARS));
-  const text = new TextDecoder().decode(Uint8Array.from(start, (c) => c.charCodeAt(0)));
-  return text.trimEnd().replaceAll('\n', ' ↵ ');
+  return incomplete(value) || startOf(value.base64).trimEnd().replaceAll('\n', ' ↵ ');
 }
 
 /** @param {Change} change */

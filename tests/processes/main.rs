@@ -4,6 +4,7 @@
 //! as PostgreSQL, goes into a submodule named `services` behind the feature of that name. The
 //! slowest tests go into a submodule named `slow` in the same way.
 
+mod allowed_urls;
 mod apply;
 mod backup;
 mod calendars;
@@ -12,6 +13,7 @@ mod deleted_ids;
 mod durable;
 mod explain;
 mod failover;
+mod history;
 mod incident;
 mod kill;
 mod members;
@@ -20,6 +22,7 @@ mod private_files;
 mod public_api;
 mod releases;
 mod request;
+mod results;
 mod secrets;
 mod service;
 mod settings;

@@ -17,12 +17,11 @@ const WEBHOOK_PATH: &str = "/services/webhook-value-c31d58";
 /// An ordinary variable, which shows that the search finds what is stored.
 const PUBLIC: &str = "public-value-9e2b40";
 
-/// Fails on its first attempt, after it has leaked both secrets through every channel.
+/// Fails after it has leaked both secrets through every channel.
 const SCRIPT: &str = r#"
     echo "$A $B $PUBLIC"; echo "$A $B" >&2
     echo "{\"note\":\"$A\",\"save\":\"$B\"}" >> "$DTASK_TASK_REPORT"
     echo "{\"$A\":1}" >> "$DTASK_TASK_REPORT"
-    cat "$DTASK_TASK_SAVED"
     printf '%s %s' "$A" "$B" > "$OUT"; exit 1"#;
 
 #[test]
@@ -57,11 +56,12 @@ fn values_reach_handlers_but_not_the_log_history_or_backup() -> Result<()> {
         --secret-env B --notify secret:ops --env";
     let (public, out) = (format!("PUBLIC={PUBLIC}"), format!("OUT={directory}/received"));
     let (status, said) = run(submit, &[&public, "--env", &out, "--", "sh", "-c", SCRIPT])?;
-    ensure!(status == 1, "{said}");
+    // The second attempt does not continue from a changed checkpoint.
+    ensure!(status == 1 && said.contains("OUTPUT_MASKED: the checkpoint"), "{said}");
     let received = fs::read_to_string(outside.path().join("received"))?;
     ensure!(received == format!("{FROM_FILE} {FROM_ENVIRONMENT}"), "{received}");
-    let (_, log) = run("task logs leak", &[])?;
-    ensure!(log.contains(&format!("*** *** {PUBLIC}")) && log.contains("\"***\""), "{log}");
+    let (_, log) = run("task logs leak --all-attempts", &[])?;
+    ensure!(log.contains(&format!("*** *** {PUBLIC}")), "{log}");
     let request = requests.recv_timeout(Duration::from_secs(20))?;
     ensure!(request.starts_with(&format!("POST {WEBHOOK_PATH} ")), "{request}");
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 const WEB = '../../runtime/web';
-const { awaitedEvents, fold } = await import(`${WEB}/calls.js`);
+const { awaitedEvents, fold, incomplete, valueText } = await import(`${WEB}/calls.js`);
 
 /** Each text is `KIND NAME ACTION`, one second after the last. @param {string[]} texts */
 const calls = (...texts) =>
@@ -71,4 +71,11 @@ test('a release marks its undo, and a retry delay differs from a sleep', () => {
     ),
     ['released', 'succeeded', 'released', 'release', 'retry delay', 'timer'],
   );
+});
+
+test('the marker of an incomplete value is shown as its problem', () => {
+  const base64 = btoa('dtask-inexact:OUTPUT_MASKED: why\n"is ***"');
+  assert.equal(valueText({ base64 }), 'Not stored exactly: OUTPUT_MASKED: why');
+  for (const value of [null, 'dtask-inexact:text', { base64: btoa('other') }])
+    assert.equal(incomplete(value), '');
 });

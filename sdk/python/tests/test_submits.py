@@ -234,18 +234,18 @@ def test_output_of_a_command_is_available_as_text(client):
         version, word = (dtask.call("exec", argv=["printf", it]) for it in ("1.10", "word"))
         for call in (version, dtask.steps(dtask.step("a", version))):
             job = client.submit(call, queue="commands")
-            with pytest.raises(dtask.ResultInexact, match="'1.10' would be read as the number 1.1"):
-                client.result(job.id, 60)
-            assert client.result_text(job.id) == "1.10"
+            assert client.result(job.id, 60) == client.result_text(job.id) == "1.10"
+        job = client.submit(dtask.call("exec", argv=["echo", "1.10"], text=False), queue="commands")
+        with pytest.raises(dtask.ResultInexact, match="'1.10' would be read as the number 1.1"):
+            job.result(60)
         assert client.submit(word, queue="commands").result(60) == "word"
-        for text in ("hello", "007", "one\ntwo", "1.10", '"a" and "b"', "null"):
+        for text in ("hello", "007", "one\ntwo", "1.10", '"a" and "b"', "null", '"Ada"'):
             job = client.submit(dtask.call("exec", argv=["echo", text]), queue="commands")
             assert client.result_text(job.id, 60) == text
-        job = client.submit(dtask.call("exec", argv=["seq", "20000"]), queue="commands")
+        job = client.submit(dtask.call("exec", argv=["seq", "200000"]), queue="commands")
         for read in (client.result, client.result_text):
-            with pytest.raises(dtask.ResultInexact, match="only the last 64 KiB") as error:
+            with pytest.raises(dtask.ResultInexact, match="OUTPUT_TOO_LARGE"):
                 read(job.id, 60)
-            assert error.value.output.endswith(b'\\n20000"')
     finally:
         worker.terminate()
         worker.wait()
@@ -303,10 +303,8 @@ def test_inline_numbers_hooks_as_a_new_cluster_does():
 
 
 @pytest.mark.parametrize("read", [dtask.values.from_result, dtask.values.text_of])
-def test_output_that_is_not_utf_8_or_may_be_cut_raises(read):
+def test_output_that_is_not_utf_8_raises_and_no_size_is_suspect(read):
     with pytest.raises(dtask.ResultInexact, match="task a succeeded, .* not UTF-8") as error:
         read(b"caf\xe9", "a")
     assert error.value.output == b"caf\xe9"
-    with pytest.raises(dtask.ResultInexact, match="last 64 KiB"):
-        read(b'"' + b"x" * 65_535 + b'"', "a")
-    assert read(b'"' + b"x" * 65_535 + b'"', "a~child.1") == "x" * 65_535
+    assert read(b'"' + b"x" * 65_535 + b'"', "a") == "x" * 65_535

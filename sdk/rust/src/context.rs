@@ -6,6 +6,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use dtask_client::api::markers::Marker;
 use dtask_core::id::RunNumber;
 use dtask_core::limits::SAVED_BYTES_MAX;
 use dtask_worker::TaskHandle;
@@ -15,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::flow::attempt::Attempt;
-use crate::json::{check_uncut, read, to_vec};
+use crate::json::{read, to_vec};
 use crate::time::system_time;
 use crate::{CancellationToken, Client, Failure};
 
@@ -249,7 +250,7 @@ impl Context {
     ///
     /// # Errors
     /// - A non-retryable failure if there is no such dependency, or its result was too large to be
-    ///   passed to this attempt.
+    ///   passed to this attempt or was not stored exactly.
     /// - A retryable failure if the result cannot be deserialized as a `T`.
     pub fn upstream<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
         let output = output_among(&self.handle.assignment.upstreams, name)
@@ -322,10 +323,10 @@ fn output_among(upstreams: &[u8], name: &str) -> Result<Option<String>, String> 
             one["execution"]
         ));
     };
-    // The task's type is unknown here.
-    check_uncut(output.as_bytes())
-        .map_err(|error| format!("{error}; if it is no command, use `upstream_result`"))?;
-    Ok(Some(output.to_owned()))
+    match Marker::of(output.as_bytes()) {
+        Some(marker @ Marker::Inexact { .. }) => Err(marker.to_string()),
+        Some(Marker::Reference { .. }) | None => Ok(Some(output.to_owned())),
+    }
 }
 
 #[cfg(test)]
@@ -333,9 +334,11 @@ mod tests {
     #[test]
     fn missing_result_is_distinguished_from_failed_upstream() {
         let all = br#"{"a":{"status":"succeeded","output":"[7]"},"b":{"status":"failed"},
-            "c":{"status":"succeeded","execution":17}}"#;
+            "c":{"status":"succeeded","execution":17},
+            "e":{"status":"succeeded","output":"dtask-inexact:OUTPUT_MASKED: why\n"}}"#;
         let of = |name| super::output_among(all, name);
         assert_eq!((of("a"), of("b")), (Ok(Some("[7]".to_owned())), Ok(None)));
         assert!(of("c").is_err_and(|why| why.contains("execution 17")) && of("d").is_err());
+        assert!(of("e").is_err_and(|why| why.starts_with("RESULT_INEXACT")));
     }
 }

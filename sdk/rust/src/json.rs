@@ -6,16 +6,13 @@ use std::io;
 
 use bytes::Bytes;
 use dtask_client::api::markers::Marker;
-use dtask_core::limits::{MESSAGE_BYTES_MAX, OUTPUT_TAIL_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use dtask_core::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::ser::{Formatter, Serializer};
 
 use self::finite::Finite;
 use crate::Error;
-
-/// The task type of a command.
-pub(crate) const COMMAND: &str = "exec";
 
 /// `serde_json` cannot read arrays and objects that are nested more deeply.
 const DEPTH_MAX: usize = 127;
@@ -109,18 +106,6 @@ pub(crate) fn parse<T: DeserializeOwned>(
         let reason = Marker::of(json).map_or("JSON_INVALID", Marker::reason);
         Error::new(reason, format!("cannot deserialize {what}: {error}"))
     })
-}
-
-/// Refuses the result of a [`COMMAND`] if it has the size to which a worker cuts that.
-pub(crate) fn check_uncut(stored: &[u8]) -> Result<(), Error> {
-    // Text is stored as a JSON string, without its final newline.
-    let sizes = OUTPUT_TAIL_BYTES_MAX - 1..=OUTPUT_TAIL_BYTES_MAX;
-    let is_cut = stored.len() >= *sizes.start()
-        && (sizes.contains(&stored.len())
-            || read::<String>(stored).is_ok_and(|text| sizes.contains(&text.len())));
-    let message = "the result is probably only the last 64 KiB of a command's output; write large \
-                   output to a file, or use `dtask work --handler`";
-    if is_cut { Err(Error::new("RESULT_INEXACT", message)) } else { Ok(()) }
 }
 
 /// Refuses a value that no request can carry, with the reason that a node gives for smaller ones.

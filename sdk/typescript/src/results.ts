@@ -2,12 +2,11 @@
 //
 // A handler that returns an inexact value has done its work, so its task succeeds. The stored result is then
 // `dtask-inexact:`, one line that describes the problem, and the nearest JSON if there is one. Every SDK refuses
-// to read it.
+// to read it. `dtask work` stores the same form for output that it could not keep.
 import { isUtf8 } from 'node:buffer';
 import { checkLoaded } from './blobs/references.js';
 import { changesOf } from './changes.js';
 import { DTaskError, advised } from './errors.js';
-import { roleOf } from './roles.js';
 import { tryTo } from './try-to.js';
 import { decode, hasExactValues, mayChange, refuseChanges, serialize, type Place } from './values.js';
 
@@ -15,8 +14,6 @@ const INEXACT = 'dtask-inexact:';
 /** The most characters in the line of an inexact result, whose paths can contain keys of any length. */
 const PROBLEM_MAX = 2_000;
 const PLACE: Place = { type: '', name: 'result' };
-/** A worker keeps 64 KiB of a command's output. Text has also lost its final newline. */
-const CUT_SIZES = [65_535, 65_536];
 /** How Python and Rust write a float that JavaScript prints differently, such as `1.0` or `1e-07`. */
 const FLOAT = /^-?(\d+\.0|[1-9](\.\d*[1-9])?e[+-]?\d+)$/;
 
@@ -56,7 +53,9 @@ export function resultOf(bytes: Uint8Array, source: Source): unknown {
 /** The content of a JSON string, which is how a worker stores output that is not JSON, or else the text itself. */
 export function resultTextOf(bytes: Uint8Array, source: Source): string {
   checkIntact(bytes, source);
-  return textOf(bytes);
+  checkLoaded(bytes);
+  const text = Buffer.from(bytes).toString();
+  return text.trimStart().startsWith('"') ? (tryTo(() => JSON.parse(text) as string) ?? text) : text;
 }
 
 /** Reads JSON as its value and anything else as text, because other programs need not write JSON. */
@@ -81,23 +80,11 @@ export function isInexact(error: unknown): boolean {
   return error instanceof DTaskError && error.reason === 'RESULT_INEXACT';
 }
 
-function textOf(bytes: Uint8Array): string {
-  checkLoaded(bytes);
-  const text = Buffer.from(bytes).toString();
-  return text.trimStart().startsWith('"') ? (tryTo(() => JSON.parse(text) as string) ?? text) : text;
-}
-
-/** Throws if a result is marked as inexact, is not text or may be a command's output that was cut. */
+/** Throws if a result is marked as inexact, or is not text. */
 function checkIntact(bytes: Uint8Array, source: Source): void {
-  const { type = '' } = source;
   if (isMarked(bytes))
     throw inexact(source, Buffer.from(bytes.subarray(INEXACT.length)).toString().split('\n', 1)[0]!, '');
   if (!isUtf8(bytes)) throw inexact(source, 'result is not UTF-8', 'make the task encode it, as with base64');
-  // The output of a durable function's child is never cut.
-  if (bytes.length < CUT_SIZES[0]! || (type && type !== 'exec') || roleOf(source.id).role === 'child') return;
-  if (![bytes.length, Buffer.byteLength(textOf(bytes))].some((size) => CUT_SIZES.includes(size))) return;
-  const advice = 'write large output to a file, or use `dtask work --handler`';
-  throw inexact(source, "result is probably only the last 64 KiB of a command's output", advice);
 }
 
 function inexact({ id }: Source, problem: string, advice: string): DTaskError {

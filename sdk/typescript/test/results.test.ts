@@ -36,7 +36,8 @@ const saga = durable('saga', async (_: void, flow) => {
 
 let isWaiting = false;
 const pricing = durable('pricing', async (_: void, flow) => {
-  const price = await flow.call('price', 'exec', { argv: ['printf', '19.90'] }).catch(() => 'caught');
+  const command = { argv: ['printf', '19.90'], text: false };
+  const price = await flow.call('price', 'exec', command).catch(() => 'caught');
   await flow.now('charge');
   isWaiting = true;
   await flow.event('go');
@@ -166,7 +167,8 @@ test("a command's inexact output stops a durable run, unless the run has already
 test("a command's output is refused if reading would change it", async (t) => {
   const worker = start('work', '--allow-exec', '--server', scheduler.servers.join());
   t.after(() => kill(worker));
-  const print = (text: string) => client.submit('exec', { argv: ['printf', text] });
+  const print = (text: string) => client.submit('exec', { argv: ['printf', text], text: false });
+  assert.equal(await (await client.submit('exec', { argv: ['echo', '1.10'] })).result(), '1.10');
   assert.equal(await (await print('1.5')).result(), 1.5);
   for (const text of ['1.10', '1.0', '1234e56', '1e999']) {
     const job = await print(text);

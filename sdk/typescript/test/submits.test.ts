@@ -172,8 +172,10 @@ test('resultText returns the output of a command as it was printed', async (t) =
   for (const text of ['hello', '007', 'one\ntwo', '1.10', '1234e56', '"a" and "b"', '']) {
     assert.equal(await client.resultText((await client.submit('exec', { argv: ['printf', text] })).id), text);
   }
-  const long = await client.submit('exec', { argv: ['seq', '20000'] });
-  await assert.rejects(long.result(), /only the last 64 KiB/);
+  const whole = await client.submit('exec', { argv: ['printf', '%65535s'] });
+  assert.equal(await whole.result(), ' '.repeat(65_535));
+  const long = await client.submit('exec', { argv: ['seq', '200000'] });
+  await assert.rejects(long.result(), /OUTPUT_TOO_LARGE/);
 });
 
 test('every read of a result reports the class of the error from its own field', async () => {

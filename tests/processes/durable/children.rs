@@ -110,7 +110,7 @@ fn map_over_a_step_needs_one_slot_and_keeps_each_line_as_text() -> Result<()> {
         note "$code $(cut -d ' ' -f 1-3 why)""#;
     scripts.submit("map", "--max-retries 0", script)?;
     let each = ["<a b>", "<$(touch x); *>", "<-n>", "<last>"];
-    let odd = [r#""a\nb""#, "", r#""\"q\" r""#, r#"{"n":1}"#];
+    let odd = [r#""a\nb""#, "", r#""\"q\" r""#, r#""{\n\"n\":1}""#];
     let rest = ["7", r#"{"a": 1}"#, "1 the child `bad/1`"];
     scripts.succeeds("map", &[&each[..], &odd, &rest].concat())
 }

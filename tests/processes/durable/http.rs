@@ -139,8 +139,8 @@ fn exec(argv: &[&str]) -> Value {
 fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> Result<()> {
     let service = Service::start()?;
     let calls = [
-        json!({"step": "login", "input": null, "value": {"token": "AUTHORIZATION"}}),
-        json!({"step": "check", "input": null, "error": "declined"}),
+        json!({"step": "login", "input": null, "value": {"user": 7}}),
+        json!({"step": "check", "input": null, "error": "declined AUTHORIZATION"}),
         json!({"start": "hello", "task": exec(&["echo", "hi"])}),
         json!({"call": "bad", "task": exec(&["false"])}),
         json!({"join": "hello"}),
@@ -163,20 +163,22 @@ fn requests_carry_each_outcome_and_repeat_a_key_only_with_the_same_journal() -> 
     let [hello, bad] = ["hello", "bad"].map(|name| journal[name]["id"].as_str().unwrap_or("none"));
     ensure!(service.scripts.result(hello)? == "hi" && bad.starts_with("all~child."));
     let expected = json!({
-        "login": {"state": "succeeded", "value": {"token": "***"}},
-        "check": {"state": "failed", "error": "declined"},
+        "login": {"state": "succeeded", "value": {"user": 7}},
+        "check": {"state": "failed", "error": "declined ***"},
         "hello": {"state": "succeeded", "value": "hi", "id": hello},
         "bad": {"state": "failed", "error": "exit code 1", "id": bad},
         "nap": {"state": "succeeded", "value": null},
         "never": {"state": "timed_out"},
-        "race": {"state": "succeeded", "key": "a", "value": 7},
+        "race": {"state": "succeeded", "key": "a", "value": "7"},
         "none": {"state": "succeeded", "value": []},
         "refund": {"state": "succeeded", "value": null},
     });
     for (name, outcome) in expected.as_object().context("an object")? {
         ensure!(journal[name] == *outcome, "{name}: {journal:#}");
     }
-    Ok(())
+    let login = json!({"step": "login", "input": null, "value": "AUTHORIZATION"});
+    service.submit("masked", json!([finished(&[login, json!({"step": "use", "input": null})])]))?;
+    service.scripts.fails("masked", "OUTPUT_MASKED").map(drop)
 }
 
 #[test]
@@ -205,7 +207,7 @@ fn later_attempts_show_names_as_they_were_given_and_text_as_a_string() -> Result
         "un/do": {"state": "succeeded", "value": null},
         "un/do#released": {"state": "succeeded", "value": null},
         "in/put": {"state": "succeeded", "value": "hi", "id": journal["in/put"]["id"]},
-        "ra/ce": {"state": "succeeded", "key": "eu/#1", "value": 7},
+        "ra/ce": {"state": "succeeded", "key": "eu/#1", "value": "7"},
         "ea/ch": {"state": "succeeded", "value": [42, "42"]},
     });
     expected[url.as_str()] = json!({"state": "succeeded", "value": 1});
@@ -379,16 +381,11 @@ fn response_that_skips_a_recorded_call_diverges() -> Result<()> {
 }
 
 #[test]
-fn plain_task_succeeds_with_202_and_a_child_is_not_a_notification() -> Result<()> {
+fn plain_task_succeeds_with_202() -> Result<()> {
     let service = Service::start()?;
     submit(&service.scripts, "plain", "", &json!({"url": service.url, "body": [[202, "queued"]]}))?;
     ensure!(service.scripts.result("plain")? == "queued");
-
-    // A notification would be retried on a worker that does not allow its URL.
-    let payload = json!({"url": service.url.replace("allowed", "other")});
-    let call = format!("dtask flow call hook --type http --backoff-base 1h --payload '{payload}'");
-    service.scripts.submit("parent", "", &call)?;
-    service.scripts.fails("parent", "URL_NOT_ALLOWED").map(drop)
+    Ok(())
 }
 
 #[cfg(feature = "services")]

@@ -8,7 +8,7 @@ mod lost_replies;
 mod operating;
 mod retries;
 mod retry_refusals;
-mod script_cluster;
+pub(crate) mod script_cluster;
 mod scripts;
 mod steps;
 mod tokens;

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use dtask_tests::process::run_cli;
 use serde_json::json;
 
-use crate::durable::script_cluster::{SECRET, Scripts};
+use crate::durable::script_cluster::{PATIENCE, SECRET, Scripts};
 
 #[test]
 fn release_waits_without_a_slot_and_repeats_no_step_after_crashes() -> Result<()> {
@@ -100,11 +100,11 @@ fn journal_is_listed_after_the_task_stops_being_durable() -> Result<()> {
 #[test]
 fn secret_is_masked_before_it_is_recorded() -> Result<()> {
     let scripts = Scripts::start(1)?;
-    let script = r#"note "$(dtask flow step login -- echo "is $PASSWORD")"
+    let script = r#"dtask flow step login -- echo "is $PASSWORD"
         dtask flow step denied --record-failure -- sh -c 'echo "bad $PASSWORD" >&2; exit 1'
-        note "$(dtask flow loop once -- sh -c 'dtask flow done; echo "$PASSWORD"')""#;
+        dtask flow loop once -- sh -c 'dtask flow done; echo "$PASSWORD"'"#;
     scripts.submit("login", "--secret-env PASSWORD=PASSWORD", script)?;
-    scripts.succeeds("login", &["is ***", "***"])?;
+    scripts.succeeds("login", &[])?;
     let shown = scripts.cli("task steps login")? + &scripts.cli("task logs login")?;
     ensure!(shown.contains("exit code 1: bad ***") && !shown.contains(SECRET), "{shown}");
     Ok(())
@@ -157,24 +157,43 @@ fn failed_call_ends_the_attempt_whatever_the_script_does_next() -> Result<()> {
 #[test]
 fn background_work_of_a_step_finishes_or_fails_the_run() -> Result<()> {
     let scripts = Scripts::start_with(4, "--child-grace 5s")?;
-    let script = |seconds: u32, then: &str| {
-        let work = format!(r#"(sleep {seconds}; echo uploaded >> "$TRACE") > /dev/null 2>&1 &"#);
-        format!("dtask flow step upload -- sh -c '{work}'; dtask flow {then}; note rested")
+    // The job still has its stderr after the second for which the step waits for that.
+    let upload = |seconds: u32| {
+        let work = format!(r#"sleep {seconds}; echo sent >&2; echo uploaded >> "$TRACE""#);
+        format!("dtask flow step upload -- sh -c '({work}) > /dev/null &'; note next")
     };
-    scripts.submit("short", "", &script(2, "sleep rest 1s"))?;
-    scripts.submit("long", "", &script(600, "sleep rest 1s"))?;
-    scripts.submit("retried", "", &script(600, "step flaky -- false"))?;
+    scripts.submit("short", "", &upload(2))?;
+    scripts.submit("long", "", &upload(600))?;
     // A replay starts the script's own helper again, and nothing under `timeout` outlives a wait.
-    let nested = r#"sleep 600 & timeout 600 sh -c 'dtask flow sleep rest 1s; echo woke >> "$TRACE"'
-        kill $!"#;
+    let nested = r#"(sleep 600 & echo $! > helper); step first
+        timeout 600 sh -c 'dtask flow sleep rest 1s; echo woke >> "$TRACE"'; kill $(cat helper)"#;
     scripts.submit("nested", "", nested)?;
-    scripts.succeeds("short", &["uploaded", "rested"])?;
-    scripts.succeeds("nested", &["woke"])?;
-    for id in ["long", "retried"] {
-        scripts.fails(id, "after the script's last call")?;
-        ensure!(scripts.attempts(id)?.len() == 1 && scripts.trace(id).is_empty(), "{id}");
-    }
+    scripts.succeeds("short", &["uploaded", "next"])?;
+    scripts.succeeds("nested", &["first", "woke"])?;
+    scripts.fails("long", "after the step `upload` exited")?;
+    ensure!(scripts.attempts("long")?.len() == 1 && scripts.trace("long").is_empty());
+    ensure!(!scripts.cli("task steps long")?.contains("succeeded"));
     Ok(())
+}
+
+#[test]
+fn step_whose_background_work_is_stopped_is_not_recorded() -> Result<()> {
+    let mut scripts = Scripts::start_with(2, "--child-grace 10m")?;
+    let body = r#"(while kill -0 $$; do sleep 0.01; done; note started
+        until [ -e restarted ]; do sleep 0.05; done; note uploaded) > /dev/null 2>&1 &"#;
+    scripts.deploy("body", body)?;
+    for id in ["cancel", "crash"] {
+        scripts.submit(id, "", "dtask flow step upload -- sh body.sh; dtask flow sleep nap 1ms")?;
+        scripts.until_traced(id, "started")?;
+    }
+    scripts.cli("task cancel cancel")?;
+    scripts.until("cancel", "cancelled")?;
+    scripts.0.kill_worker(1)?;
+    scripts.0.restart_worker(1)?;
+    let is_repeated = |_: &_| Ok((scripts.trace("crash").len() == 2).then_some(()));
+    scripts.0.until("the step runs again", PATIENCE, is_repeated)?;
+    std::fs::write(scripts.0.folder().join("restarted"), "")?;
+    scripts.succeeds("crash", &["started", "started", "uploaded"])
 }
 
 #[test]

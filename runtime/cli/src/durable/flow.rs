@@ -15,7 +15,8 @@ use std::path::Path;
 use clap::Subcommand;
 use dtask_client::platform::relatives::parent_is;
 use dtask_core::spec::text::parse_duration_ms;
-use dtask_worker::flow_wire::{Channel, Operation, Reply, Request, SOCKET_VARIABLE};
+use dtask_worker::flow_wire::{Channel, Operation, Reply, Request, SOCKET_VARIABLE, Stdout};
+use rustix::fs::FileType;
 use rustix::process::{Signal, kill_current_process_group};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -53,8 +54,9 @@ pub(crate) enum FlowCommand {
     /// Run a command once, and record and print its output
     ///
     /// When the script is replayed, the step prints the recorded output without running the
-    /// command. The output can have up to 4 MiB, and secrets in it are replaced by ***. Standard
-    /// error is not recorded.
+    /// command. The output can have up to 4 MiB. If it contains the value of a secret and the
+    /// script captures it, the run fails. Standard error is not recorded. The step ends when the
+    /// command's background jobs have ended.
     ///
     /// A replay compares the command, the variables that the script has exported and the directory,
     /// and any difference makes the run diverge. So does a pipe or a file on standard input, other
@@ -195,7 +197,7 @@ impl FlowCommand {
         channel: &mut Channel,
     ) -> Result<(), Failure> {
         let depth = std::env::var(DEPTH_VARIABLE).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
-        let mut request = Request::Begin { depth, operation };
+        let mut request = Request::Begin { depth, operation, stdout: stdout() };
         let mut data = Vec::new();
         // SIGTERM takes effect only after a body has exited, which needs its pipes to clean up.
         let mut terminate = signal(SignalKind::terminate()).map_err(|error| {
@@ -300,6 +302,16 @@ async fn abort(channel: Option<Channel>, stop: Stop) -> Failure {
     }
     let _cannot_fail_for_itself = kill_current_process_group(Signal::KILL);
     Failure::quiet(failure.code)
+}
+
+fn stdout() -> Stdout {
+    let Ok(own) = rustix::fs::fstat(io::stdout()) else { return Stdout::Other };
+    let is_null = || rustix::fs::stat("/dev/null").is_ok_and(|it| it.st_rdev == own.st_rdev);
+    match FileType::from_raw_mode(own.st_mode) {
+        FileType::Fifo => Stdout::Pipe { inode: own.st_ino },
+        FileType::CharacterDevice if is_null() => Stdout::Discarded,
+        _ => Stdout::Other,
+    }
 }
 
 fn disconnected(error: io::Error) -> Failure {

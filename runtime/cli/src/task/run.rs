@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dtask_client::api::exec::EXEC;
+use dtask_client::api::markers::Loss;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::text::shell_quote;
 use dtask_proto::v1::{self, ExecutionStatus, TaskStatus};
@@ -40,7 +41,7 @@ pub(crate) struct RunArgs {
 
 impl RunArgs {
     /// Exits with the command's own code, or with 124 for a timeout, 128 + n for signal n, 125 if
-    /// it could not be run, and 123 if it succeeded but output was lost or repeated.
+    /// it could not be run, and 123 if it succeeded but output was lost, masked or repeated.
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
         if let Some(option) = self.options.what.schedule.first_given() {
             let command: Vec<_> = self.command.iter().map(|word| shell_quote(word)).collect();
@@ -114,7 +115,11 @@ async fn wait_for_holder(client: &Client, id: &str) -> Result<(), Failure> {
     let finished = async {
         let ended = wait::until_done(client, id, None, None).await?;
         let last = wait::last_execution(client, id, None).await?;
-        if let Some(last) = &last {
+        if let Some(last) = last.as_ref().filter(|it| it.status() == ExecutionStatus::Succeeded) {
+            // The log has only the end of the output, mixed with stderr.
+            wait::show_output(last)?;
+            wait::show_rest_of_log(client, last).await;
+        } else if let Some(last) = &last {
             let selector = LogSelector { execution: Some(last.id), run: None };
             logs::print(client, &Printer::new(out::Format::Table), id, selector, false).await?;
         }
@@ -128,7 +133,9 @@ async fn wait_for_holder(client: &Client, id: &str) -> Result<(), Failure> {
         }
         finished = finished => {
             let (ended, last) = finished.map_err(|it| run_failure(wait::after_accepted(id, it)))?;
-            outcome(&ended, last.as_ref(), false)
+            outcome(&ended, last.as_ref(), false)?;
+            let marker = wait::marker(last.as_ref());
+            marker.map_or(Ok(()), |it| Err(wait::read_failure(code::OUTPUT_LOST, id, it)))
         }
         never = wait::report_wait_reason(client, id, String::new()) => match never {},
     }
@@ -147,6 +154,11 @@ async fn follow(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
             }
             let (ended, last, OutputStats { missing, restarted, printed }) = ended.map_err(|it| run_failure(wait::after_accepted(id, it)))?;
             let mut outcome = outcome(&ended, last.as_ref(), printed);
+            // The stream has no size limit, unlike the stored result.
+            let marker = wait::marker(last.as_ref());
+            if let Some(marker) = marker.filter(|it| it.loss() != Some(Loss::TooLarge)) {
+                outcome = outcome.and(Err(wait::read_failure(code::OUTPUT_LOST, id, marker)));
+            }
             // Repeated output is expected if the user asked for retries.
             if restarted && once {
                 outcome = outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)));

@@ -143,24 +143,20 @@ impl WaitOutcome {
             return Err(Failure { message, ..failure }
                 .hint("read its output with `dtask task logs` once the database is back"));
         }
-        if let Some(marker) = execution.as_ref().and_then(|it| Marker::of(&it.output)) {
-            let message = format!("cannot read the result of task {}: {marker}", self.task.id);
-            return Err(Failure::new(code::REFUSED, message));
+        let outcome = self.outcome(execution.as_ref());
+        if let Some(marker) = marker(execution.as_ref()).filter(|_| outcome.is_ok()) {
+            let hint =
+                "to wait without reading the result, use `dtask task wait` instead of --wait";
+            return Err(read_failure(code::REFUSED, &self.task.id, marker).hint(hint));
         }
         match (&execution, out.is_table()) {
-            (Some(execution), true) => show_output(&execution.output)?,
+            (Some(execution), true) => show_output(execution)?,
             (Some(execution), false) => out.show(execution, tables::execution)?,
             (None, true) => {}
             (None, false) => out.show(&self.task, tables::task)?,
         }
-        let outcome = self.outcome(execution.as_ref());
         if let (Err(_), Some(execution), true) = (&outcome, &execution, out.is_table()) {
-            let log = fetch_retained(client, execution).await;
-            let shown =
-                log_without_output(&String::from_utf8_lossy(&log), &unquoted(&execution.output));
-            if !shown.is_empty() {
-                out::note(&shown);
-            }
+            show_rest_of_log(client, execution).await;
         }
         outcome
     }
@@ -202,6 +198,24 @@ impl WaitOutcome {
             message = format!("{message}: {why}");
         }
         Err(Failure::new(code::TASK_FAILED, message).hint(hint))
+    }
+}
+
+/// The marker that an attempt has in place of its result.
+pub(super) fn marker(execution: Option<&v1::Execution>) -> Option<Marker<'_>> {
+    Marker::of(&execution?.output)
+}
+
+pub(super) fn read_failure(code: u8, id: &str, marker: Marker<'_>) -> Failure {
+    Failure::new(code, format!("cannot read the result of task {id}: {marker}"))
+}
+
+/// Prints to stderr the part of an attempt's retained log that [`show_output`] leaves out.
+pub(super) async fn show_rest_of_log(client: &Client, execution: &v1::Execution) {
+    let log = fetch_retained(client, execution).await;
+    let shown = log_without_output(&String::from_utf8_lossy(&log), &printed(execution));
+    if !shown.is_empty() {
+        out::note(&shown);
     }
 }
 
@@ -292,18 +306,21 @@ pub(crate) async fn executions(
     }
 }
 
-/// Prints a handler's result, followed by a newline.
-fn show_output(output: &Bytes) -> Result<(), Failure> {
-    let bytes = unquoted(output);
+/// Prints a handler's result. Text ends with a newline, and binary data is unchanged.
+pub(super) fn show_output(execution: &v1::Execution) -> Result<(), Failure> {
+    let bytes = printed(execution);
     if bytes.is_empty() {
         return Ok(());
     }
     out::raw(&bytes)?;
-    if bytes.ends_with(b"\n") { Ok(()) } else { out::raw(b"\n") }
+    if bytes.ends_with(b"\n") || str::from_utf8(&bytes).is_err() { Ok(()) } else { out::raw(b"\n") }
 }
 
-/// Returns a handler's result, unquoted if it is a JSON string.
-fn unquoted(output: &Bytes) -> Bytes {
+/// Returns a handler's result, unquoted if it is a JSON string, or nothing for a marker.
+fn printed(v1::Execution { output, .. }: &v1::Execution) -> Bytes {
+    if Marker::of(output).is_some() {
+        return Bytes::new();
+    }
     serde_json::from_slice::<String>(output).map_or_else(|_| output.clone(), Bytes::from)
 }
 

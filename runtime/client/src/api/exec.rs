@@ -27,9 +27,9 @@ pub struct ExecPayload {
     pub cwd: Option<String>,
     #[serde(default)]
     pub stdin: Option<String>,
-    /// The result is a string even if the output is valid JSON or empty.
+    /// Only with `false`, output that is valid JSON becomes that value instead of a string.
     #[serde(default)]
-    pub text: bool,
+    pub text: Option<bool>,
     /// A client reads the output live (`dtask run`), so a slow reader slows the command.
     #[serde(default)]
     pub attached: bool,

@@ -91,13 +91,21 @@ impl HttpResponse {
         {
             match frame {
                 Ok(frame) => data.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                Err(error) if framed => return Err(error.into()),
                 // The body ends with the connection, and many servers omit `close_notify`.
-                Err(_) => break,
+                Err(error) if !framed && is_unexpected_eof(&error) => break,
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(())
     }
+}
+
+fn is_unexpected_eof(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |&it| it.source());
+    causes.any(|it| {
+        it.downcast_ref::<std::io::Error>()
+            .is_some_and(|it| it.kind() == std::io::ErrorKind::UnexpectedEof)
+    })
 }
 
 /// Hyper's future that performs the I/O of a connection; `None` once it has completed.

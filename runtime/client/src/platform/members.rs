@@ -118,11 +118,12 @@ pub fn running(sessions: &[Pid], exited: Option<Pid>) -> io::Result<Vec<Member>>
     if members.is_empty() { list(sessions) } else { Ok(members) }
 }
 
-/// Lists the running processes of `session` whose parents have exited.
-pub fn orphans(session: Pid) -> io::Result<Vec<Member>> {
+/// Lists the running processes of `session` whose parents have exited, except those in `known`.
+pub fn orphans(session: Pid, known: &[Member]) -> io::Result<Vec<Member>> {
     let mut found = running(&[session], None)?;
     let pids: HashSet<i32> = found.iter().map(|it| it.pid.as_raw_pid()).collect();
     found.retain(|it| it.pid != session && !pids.contains(&it.parent));
+    found.retain(|it| known.iter().all(|other| other.pid != it.pid));
     Ok(found)
 }
 

@@ -18,6 +18,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
+use super::outcome::unless_masked;
 use super::secrets::SecretMask;
 use crate::function::check_progress_data;
 use crate::runner::AttemptLog;
@@ -224,7 +225,7 @@ impl ReportReader {
             log.progress(Progress::new(self.percent, &note).with_data(&data)).await;
         }
         if let Some(data) = line.save {
-            log.save(mask.all(Bytes::copy_from_slice(data.get().as_bytes()))).await;
+            log.save(unless_masked(Bytes::copy_from_slice(data.get().as_bytes()), mask)).await;
         }
         Ok(())
     }

@@ -3,7 +3,6 @@
 use dtask_client::api::exec::{EXAMPLE, parse};
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::role::Role;
 use dtask_core::worker::HandlerExit;
 
 use super::durable::Flow;
@@ -55,16 +54,14 @@ impl Runner for ExecRunner {
         env.extend(payload.secret_env.into_keys().zip(values.into_iter().map(Into::into)));
         env.extend(task_env(&assignment));
         let flow = Flow::take(&mut assignment, payload.cwd.as_deref());
-        // A parent would mistake the tail of its child's output for all of it.
-        let is_child = Role::of(&assignment.task_id) == Role::Child;
         let launch = ProcessSpec {
             argv: payload.argv,
             env,
             mask,
             cwd: payload.cwd,
             stdin: payload.stdin.unwrap_or_default().into(),
-            stdout: if is_child { StdoutUse::LoggedResult } else { StdoutUse::Logged },
-            is_text: payload.text,
+            stdout: StdoutUse::Logged,
+            is_text: payload.text.unwrap_or(true),
             upstreams: assignment.upstreams,
             saved: assignment.saved,
             // `dtask run` reads only the first run, and not those of a retry or trigger.

@@ -62,28 +62,23 @@ pub(super) async fn wait(
         session.signal(HandlerSignal::Kill);
     }
     Some(match requested {
-        Some(_) => stopped(&processes),
+        Some(_) => format!("killed {processes} when the attempt was stopped"),
         None => overdue(&processes, grace, "the command exited"),
     })
 }
 
-/// Waits for the background work of a durable script that is about to be killed, because a
-/// replay skips the step that started it. Returns an error for the attempt if some is left.
-///
-/// It first sets `if_stopped` to the error for a stop during the wait, which kills that work too.
-pub(super) async fn wait_for_orphans(
+/// Waits for the background work of a step or an iteration whose command has exited. `earlier` has
+/// the processes from before that command. Returns an error if some work is left, which the caller
+/// must kill.
+pub(super) async fn wait_for_body(
     session: Pid,
+    earlier: &[Member],
     grace: Grace,
-    blocked: &watch::Sender<u8>,
-    if_stopped: &mut Option<String>,
+    body: &str,
 ) -> Option<String> {
-    *if_stopped = Some(stopped(&describe(members::orphans(session))?));
-    tokio::select! {
-        biased;
-        () = none_left(|| members::orphans(session)) => return None,
-        () = child_grace(grace, blocked) => {}
-    }
-    Some(overdue(&describe(members::orphans(session))?, grace, "the script's last call"))
+    let search = || members::orphans(session, earlier);
+    timeout(grace.child, none_left(search)).await.err()?;
+    Some(overdue(&describe(search())?, grace, &format!("{body} exited")))
 }
 
 /// Resolves when the child grace period has passed. `blocked` counts the pipes that wait for an
@@ -146,10 +141,6 @@ fn describe(found: io::Result<Vec<Member>>) -> Option<String> {
         1 => Some(format!("1 child process ({names})")),
         count => Some(format!("{count} child processes ({names}{more})")),
     }
-}
-
-fn stopped(processes: &str) -> String {
-    format!("killed {processes} when the attempt was stopped")
 }
 
 fn overdue(processes: &str, grace: Grace, event: &str) -> String {

@@ -10,6 +10,7 @@ mod leftovers;
 mod markers;
 mod memory;
 mod outcome;
+mod output_pump;
 mod process;
 mod process_session;
 mod register;

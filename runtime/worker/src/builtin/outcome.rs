@@ -1,65 +1,76 @@
 //! Converts the exit status and output of a command into the attempt's result.
 
-use std::collections::VecDeque;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::ExitStatus;
 
 use bytes::Bytes;
+use dtask_client::api::markers::{Loss, Marker};
 use dtask_core::limits;
+use dtask_core::spec::text::as_plain_text;
 use dtask_core::worker::HandlerExit;
 
 use super::attempt_dir::RequestedDelays;
+use super::output_pump::PipeEnd;
+use super::secrets::SecretMask;
 use crate::runner::RERUN_REQUESTED;
 
 /// `EX_TEMPFAIL`, the exit code of a command that requests a later attempt.
 const EX_TEMPFAIL: i32 = 75;
+/// The most masked data in the marker of a result, so that hooks and dependents get that marker.
+const NEAREST_BYTES_MAX: usize = limits::HOOK_VALUE_BYTES_MAX / 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StdoutUse {
-    /// It is the result, and is not logged (`--handler`).
+    /// It is only the result, so too much of it fails the attempt (`--handler`).
     Result,
-    /// It is logged, and its tail is the result (`exec`).
+    /// It is also logged, and may have any size (`exec`).
     Logged,
-    /// It is logged, and all of it is the result (`exec` as the child of a durable function).
-    LoggedResult,
 }
 
-/// The part of stdout that becomes the result, within the size limit.
+/// The start of stdout, up to the size limit of a result.
 pub(super) struct CapturedStdout {
     usage: StdoutUse,
     is_text: bool,
-    data: VecDeque<u8>,
+    data: Vec<u8>,
 }
 
 impl CapturedStdout {
     pub(super) const fn new(usage: StdoutUse, is_text: bool) -> Self {
-        Self { usage, is_text, data: VecDeque::new() }
+        Self { usage, is_text, data: Vec::new() }
     }
 
-    pub(super) fn into_result(self) -> Bytes {
-        if self.is_text { text_of(self.data.into()) } else { result_of(self.data.into()) }
+    /// Returns all of the output unchanged, or else a marker.
+    pub(super) fn into_result(self, end: PipeEnd) -> Bytes {
+        let result = if self.is_text { text_of(self.data) } else { result_of(self.data) };
+        let is_too_large = result.len() > limits::RESULT_BYTES_MAX;
+        if is_too_large && self.usage == StdoutUse::Result {
+            result
+        } else if end.is_masked {
+            masked_result(&result)
+        } else if end.is_cut_off {
+            let detail = "a daemon kept the output open; redirect the daemon's output";
+            Loss::CutOff.marker(detail, b"").into()
+        } else if is_too_large {
+            too_large(
+                "the output",
+                "write it to a file or to stderr, or stream it with `dtask run`",
+            )
+        } else {
+            result
+        }
     }
 
     pub(super) fn push(&mut self, data: &[u8]) {
-        match self.usage {
-            StdoutUse::Result | StdoutUse::LoggedResult => {
-                // One extra byte shows that the limit was exceeded (P7.8).
-                let room = limits::RESULT_BYTES_MAX + 1 - self.data.len();
-                self.data.extend(&data[..data.len().min(room)]);
-            }
-            StdoutUse::Logged => {
-                self.data.extend(data);
-                let surplus = self.data.len().saturating_sub(limits::OUTPUT_TAIL_BYTES_MAX);
-                self.data.drain(..surplus);
-            }
-        }
+        // One extra byte shows that the limit was exceeded (P7.8).
+        let room = limits::RESULT_BYTES_MAX + 1 - self.data.len();
+        self.data.extend_from_slice(&data[..data.len().min(room)]);
     }
 }
 
-/// Converts output to a result. JSON and binary data stay as they are, and other text becomes a
-/// JSON string without its final newline.
+/// Converts output to a result. JSON and empty output stay as they are, and the rest is as for
+/// [`text_of`].
 pub(super) fn result_of(data: Vec<u8>) -> Bytes {
     if data.is_empty() || data.len() > limits::RESULT_BYTES_MAX {
         return data.into();
@@ -71,14 +82,46 @@ pub(super) fn result_of(data: Vec<u8>) -> Bytes {
 }
 
 /// Converts text to a JSON string without its final newline. Binary data stays as it is.
-fn text_of(data: Vec<u8>) -> Bytes {
-    match std::str::from_utf8(&data) {
-        Ok(text) => {
-            let text = text.strip_suffix('\n').unwrap_or(text);
-            serde_json::Value::from(text).to_string().into()
-        }
-        Err(_) => data.into(),
+pub(super) fn text_of(data: Vec<u8>) -> Bytes {
+    let Ok(text) = std::str::from_utf8(&data) else { return data.into() };
+    // A program that prints the result adds the final newline again, but only if there is none.
+    let text = text.strip_suffix('\n').filter(|rest| !rest.ends_with('\n')).unwrap_or(text);
+    serde_json::Value::from(text).to_string().into()
+}
+
+/// The marker for output that does not fit into a result.
+pub(super) fn too_large(what: &str, advice: &str) -> Bytes {
+    let limit = limits::RESULT_BYTES_MAX;
+    Loss::TooLarge.marker(&format!("{what} exceeds {limit} bytes as JSON; {advice}"), b"").into()
+}
+
+/// The marker for a value that masking has changed into `nearest`.
+pub(super) fn masked(nearest: &[u8]) -> Bytes {
+    let detail = "the value of a secret was replaced by ***; keep it out of the output, or write \
+                  the output to a file";
+    Loss::Masked.marker(detail, nearest).into()
+}
+
+/// Like [`masked`], but the marker is always short text.
+pub(super) fn masked_result(nearest: &[u8]) -> Bytes {
+    let short = as_plain_text(nearest).filter(|it| it.len() <= NEAREST_BYTES_MAX);
+    masked(short.unwrap_or_default().as_bytes())
+}
+
+/// Returns `value`, or a marker if it contains a secret.
+pub(super) fn unless_masked(value: Bytes, mask: &SecretMask) -> Bytes {
+    if mask.is_in(&value) { masked_result(&mask.all(value)) } else { value }
+}
+
+/// Puts the problem of an incomplete result into a success without an error, so that lists show it.
+pub(super) fn explained(mut exit: HandlerExit) -> HandlerExit {
+    if let Some(Marker::Inexact { problem, .. }) = Marker::of(&exit.output)
+        && exit.succeeded
+        && exit.error.is_empty()
+    {
+        exit.error = format!("the result is incomplete: {problem}").into();
     }
+    exit
 }
 
 /// The exit code of a process, or -N if signal N ended it.

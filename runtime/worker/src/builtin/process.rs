@@ -4,41 +4,33 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use dtask_client::api::markers::{Loss, Marker};
 use dtask_core::frame::{Assignment, Pipe};
-use dtask_core::spec::durable::{Suspension, WriteResult};
+use dtask_core::spec::durable::WriteResult;
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
-use dtask_core::worker::{HandlerExit, HandlerSignal, write_cost};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::{ChildStdin, Command};
+use dtask_core::worker::{HandlerExit, HandlerSignal};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::{ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{mpsc, watch};
 
 use super::attempt_dir::{AttemptDir, RequestedDelays, random_stem};
-use super::durable::{self, Flow, FlowControl};
+use super::durable::{self, Flow, FlowControl, Inodes, Script};
 use super::environment::{task_env, trace_env};
 use super::last_line::StderrTail;
-use super::outcome::{CapturedStdout, StdoutUse, ending, exit_code, not_started};
+use super::outcome::{CapturedStdout, StdoutUse, ending, exit_code, explained, not_started};
+use super::output_pump::{OutputPump, PipeEnd};
 use super::process_session::ProcessSession;
 use super::secrets::SecretMask;
 use super::watchdog::Watchdog;
 use super::{leftovers, memory};
 use crate::Grace;
-use crate::runner::{AttemptControl, AttemptEvents, AttemptLog, Runner, RunnerStart};
-
-const READ_BYTES: usize = 16 << 10;
-/// The read size while a client is attached, which is the capacity of a pipe.
-const READ_ATTACHED_BYTES: usize = 64 << 10;
-/// How long to wait for a pipe that a daemon keeps open after the session has exited.
-const PIPE_GRACE: Duration = Duration::from_secs(2);
-/// How much is read from a pipe after the session has exited: the most that a pipe can buffer.
-const PIPE_BYTES_MAX: usize = 1 << 20;
+use crate::runner::{AttemptControl, AttemptEvents, Runner, RunnerStart};
 
 /// Runs the shell command of a `--handler TYPE=COMMAND` option.
 #[derive(Debug)]
@@ -128,23 +120,6 @@ pub(super) struct ProcessControl {
     flow: Option<FlowControl>,
 }
 
-/// Copies stdout and stderr of a process to the attempt's log, with masking and flow control.
-struct OutputPump<'a> {
-    /// Set when a pipe is abandoned because a process outside the session holds it open.
-    is_cut_off: &'a AtomicBool,
-    log: &'a AttemptLog,
-    mask: &'a SecretMask,
-    /// The limit for `written`, which rises as an attached client reads.
-    allowed: watch::Receiver<u64>,
-    /// The number of pipes that wait for `allowed` to rise.
-    blocked: watch::Sender<u8>,
-    /// The total size of the output that has been logged.
-    written: AtomicU64,
-    /// Becomes true when the session has exited.
-    over: watch::Receiver<bool>,
-    read_bytes: usize,
-}
-
 impl AttemptControl for ProcessControl {
     fn signal(&mut self, signal: HandlerSignal) {
         if let Some(flow) = &self.flow {
@@ -200,6 +175,11 @@ impl ProcessSpec {
         mut flow: Option<Box<Flow>>,
         kill: impl FnOnce(),
     ) -> HandlerExit {
+        if Marker::of(&self.saved).and_then(Marker::loss) == Some(Loss::Masked) {
+            let text = "OUTPUT_MASKED: the checkpoint contained the value of a secret, so it was not \
+                        stored exactly; keep that value out of checkpoints";
+            return HandlerExit::failure(text, false);
+        }
         let stem = self.watchdog.as_ref().map_or_else(random_stem, |it| it.stem().to_owned());
         let upstreams = super::markers::upstreams(&self.upstreams);
         let (folder, files) = match AttemptDir::create(&stem, &upstreams, &self.saved) {
@@ -222,7 +202,7 @@ impl ProcessSpec {
                 return HandlerExit::failure(text, true);
             }
         };
-        let (mut session, input_inode) = match self.start() {
+        let (mut session, inodes) = match self.start() {
             Ok(started) => started,
             Err(error) => return not_started(&self.argv[0], self.cwd.as_deref(), &error),
         };
@@ -230,39 +210,29 @@ impl ProcessSpec {
             events.attached().await;
         }
         events.started().await;
+        let script = Script { session: session.id(), grace: self.grace, inodes };
         let child = session.child();
         if let Some(flow) = &mut flow {
-            flow.started(&self.env, input_inode);
+            flow.started(&self.env, inodes.stdin);
         }
         let stdin = write_stdin(child.stdin.take(), std::mem::take(&mut self.stdin));
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let mut captured = CapturedStdout::new(self.stdout, self.is_text);
         let mut delays = RequestedDelays::default();
         let mut stderr_tail = StderrTail::default();
-        let is_cut_off = AtomicBool::new(false);
-        let (id, mut killed_orphans, mut stopped_orphans) = (session.id(), None, None);
+        let (mut stdout_end, mut stderr_end) = (PipeEnd::default(), PipeEnd::default());
         let (status, killed) = {
-            let (exited, over) = watch::channel(false);
-            let read_bytes = if self.attached { READ_ATTACHED_BYTES } else { READ_BYTES };
-            let written = AtomicU64::new(0);
-            let pump = OutputPump {
-                log: events.log(),
-                mask: &self.mask,
-                allowed,
-                blocked: watch::Sender::new(0),
-                written,
-                over,
-                read_bytes,
-                is_cut_off: &is_cut_off,
-            };
+            let (exited, mut over) = watch::channel(false);
+            let (log, mask) = (events.log(), &self.mask);
+            let pump = OutputPump::new(log, mask, allowed, over.clone(), self.attached);
             let shown = (self.stdout != StdoutUse::Result).then_some(Pipe::Stdout);
-            let out = pump.read(stdout, shown, |data| captured.push(data));
-            let err = pump.read(stderr, Some(Pipe::Stderr), |data| stderr_tail.push(data));
-            let report = async {
-                delays = folder.follow_report(pump.log, pump.mask, pump.over.clone()).await
+            let out = async { stdout_end = pump.read(stdout, shown, |it| captured.push(it)).await };
+            let err = async {
+                stderr_end = pump.read(stderr, Some(Pipe::Stderr), |it| stderr_tail.push(it)).await;
             };
+            let report = folder.follow_report(log, mask, over.clone());
+            let report = async { delays = report.await };
             // A process that the command left behind may keep stdin open forever.
-            let mut over = pump.over.clone();
             let stdin = async {
                 tokio::select! {
                     biased;
@@ -278,18 +248,7 @@ impl ProcessSpec {
                     std::pin::pin!(supervise(&mut session, grace, blocked, &mut requests));
                 let mut calls = std::pin::pin!(async {
                     if let Some((flow, listener)) = flow.as_mut().zip(listener.as_ref()) {
-                        flow.serve(listener, pump.log, pump.mask).await;
-                        if flow.may_continue_later() {
-                            killed_orphans = leftovers::wait_for_orphans(
-                                id,
-                                grace,
-                                blocked,
-                                &mut stopped_orphans,
-                            )
-                            .await;
-                            // A later stop has not killed them.
-                            stopped_orphans.take_if(|_| !flow.is_stopping());
-                        }
+                        flow.serve(listener, &script, log, mask).await;
                         kill();
                     }
                     std::future::pending::<Infallible>().await
@@ -323,7 +282,7 @@ impl ProcessSpec {
             return not_started(&self.argv[0], self.cwd.as_deref(), &error);
         }
         let mut ending = match status {
-            Ok(status) => ending(exit_code(status), captured.into_result(), delays),
+            Ok(status) => ending(exit_code(status), captured.into_result(stdout_end), delays),
             Err(error) => {
                 HandlerExit::failure(format!("cannot wait for the process: {error}"), true)
             }
@@ -336,35 +295,35 @@ impl ProcessSpec {
             ending.error = format!("{}: {line}", ending.error).into();
         }
         events.log().write(self.mask.note()).await;
-        let replay_skips_work = flow.as_ref().is_some_and(|flow| flow.has_completed_body());
         if let Some(flow) = flow {
-            killed_orphans = killed_orphans.or(stopped_orphans.filter(|_| flow.is_stopping()));
             ending = flow.finish(ending, delays);
         }
-        // A run that has diverged stays open, so that a deploy can repair it.
-        let killed =
-            killed.or(killed_orphans).filter(|_| ending.suspension != Some(Suspension::Diverged));
-        if killed.is_some() && (ending.succeeded || replay_skips_work) {
-            // A retry would repeat the finished work, and be cut off in the same way. A replay
-            // would succeed without the killed work, so not even a stop may lead to one.
+        if killed.is_some() && ending.succeeded {
+            // A retry would repeat the finished work, and be cut off in the same way.
             let HandlerExit { exit_code, output, error, .. } = ending;
             ending = HandlerExit { exit_code, output, ..HandlerExit::failure(error, false) };
-            ending.conclusive = replay_skips_work;
         }
-        let escaped = is_cut_off.into_inner().then(|| leftovers::ESCAPED.to_owned());
+        let is_cut_off = stdout_end.is_cut_off || stderr_end.is_cut_off;
+        let escaped = is_cut_off.then(|| leftovers::ESCAPED.to_owned());
         for note in killed.into_iter().chain(escaped) {
             events.log().write(format!("[dtask: {note}]\n").into()).await;
             let separator = if ending.error.is_empty() { "" } else { "; " };
             ending.error = format!("{}{separator}{note}", ending.error).into();
         }
-        ending
+        explained(ending)
     }
 
-    /// Also returns the inode of the process's end of its input pipe. On macOS, each end has its own.
-    fn start(&self) -> io::Result<(ProcessSession, Option<u64>)> {
+    fn start(&self) -> io::Result<(ProcessSession, Inodes)> {
         let (reader, writer) = (!self.stdin.is_empty()).then(io::pipe).transpose()?.unzip();
-        let inode = reader.as_ref().map(rustix::fs::fstat).transpose()?.map(|it| it.st_ino);
+        let ((from_stdout, stdout), (from_stderr, stderr)) = (io::pipe()?, io::pipe()?);
+        let inodes = Inodes {
+            stdin: reader.as_ref().map(inode).transpose()?,
+            stdout: inode(&stdout)?,
+            stderr: inode(&stderr)?,
+        };
         let writer = writer.map(|it| ChildStdin::from_std(OwnedFd::from(it).into())).transpose()?;
+        let from_stdout = ChildStdout::from_std(OwnedFd::from(from_stdout).into())?;
+        let from_stderr = ChildStderr::from_std(OwnedFd::from(from_stderr).into())?;
         let mut command = match &self.watchdog {
             Some(watchdog) => watchdog.launcher(&self.argv, self.memory),
             None => {
@@ -378,15 +337,20 @@ impl ProcessSpec {
             .env_clear()
             .envs(&self.env)
             .stdin(reader.map_or_else(Stdio::null, Stdio::from))
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+            .stdout(stdout)
+            .stderr(stderr);
         if let Some(cwd) = &self.cwd {
             command.current_dir(cwd);
         }
         let mut session = ProcessSession::spawn(&mut command, self.watchdog.clone())?;
-        session.child().stdin = writer;
-        Ok((session, inode))
+        let child = session.child();
+        (child.stdin, child.stdout, child.stderr) = (writer, Some(from_stdout), Some(from_stderr));
+        Ok((session, inodes))
     }
+}
+
+fn inode(pipe: impl AsFd) -> io::Result<u64> {
+    Ok(rustix::fs::fstat(pipe)?.st_ino)
 }
 
 /// Forwards signals to the session until all of it has ended. Returns the command's exit status and
@@ -419,67 +383,5 @@ async fn write_stdin(pipe: Option<ChildStdin>, data: Bytes) {
     if let Some(mut pipe) = pipe {
         // A process may exit without reading all of its input.
         let _ = pipe.write_all(&data).await;
-    }
-}
-
-impl OutputPump<'_> {
-    /// Reads a pipe to its end, passes the masked data to `keep`, and logs it if `shown` is set.
-    async fn read(
-        &self,
-        pipe: Option<impl AsyncRead + Unpin>,
-        shown: Option<Pipe>,
-        mut keep: impl FnMut(&[u8]),
-    ) {
-        let Some(mut pipe) = pipe else { return };
-        let mut over = self.over.clone();
-        let (mut left, mut grace) = (PIPE_BYTES_MAX, PIPE_GRACE);
-        let (mut buffer, mut held) = (BytesMut::new(), Bytes::new());
-        loop {
-            // The rest of an allocation is used first, so that small writes share one.
-            if buffer.capacity() < self.read_bytes / 4 {
-                buffer.reserve(self.read_bytes);
-            }
-            let is_over = *over.borrow();
-            let read = if is_over {
-                let began = tokio::time::Instant::now();
-                let read = tokio::time::timeout(grace, pipe.read_buf(&mut buffer)).await;
-                grace = grace.saturating_sub(began.elapsed());
-                read
-            } else {
-                tokio::select! {
-                    biased;
-                    read = pipe.read_buf(&mut buffer) => Ok(read),
-                    _ = over.changed() => continue,
-                }
-            };
-            self.is_cut_off.fetch_or(read.is_err(), Ordering::Relaxed);
-            let Ok(Ok(n @ 1..)) = read else { break };
-            let data = self.mask.chunk(&mut held, buffer.split().freeze());
-            keep(&data);
-            self.write(shown, data).await;
-            if is_over {
-                left = left.saturating_sub(n);
-                if left == 0 {
-                    return self.is_cut_off.store(true, Ordering::Relaxed);
-                }
-            }
-        }
-        let rest = self.mask.all(held);
-        keep(&rest);
-        self.write(shown, rest).await;
-    }
-
-    /// Logs output once flow control allows it.
-    async fn write(&self, pipe: Option<Pipe>, data: Bytes) {
-        let Some(pipe) = pipe.filter(|_| !data.is_empty()) else { return };
-        let written = self.written.load(Ordering::Relaxed);
-        if *self.allowed.borrow() <= written {
-            self.blocked.send_modify(|pipes| *pipes += 1);
-            // An error means that the attempt has finished.
-            let _ = self.allowed.clone().wait_for(|allowed| *allowed > written).await;
-            self.blocked.send_modify(|pipes| *pipes -= 1);
-        }
-        self.written.fetch_add(write_cost(data.len()), Ordering::Relaxed);
-        self.log.write_to(pipe, data).await;
     }
 }

@@ -9,7 +9,6 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::processes::{TestAttempt, is_alive, wait_for_exit, wait_for_file};
 use super::*;
-use crate::flow_wire::{Channel, Input, Operation, Reply, Request};
 use crate::runner::RERUN_REQUESTED;
 use crate::{Grace, Handlers};
 
@@ -90,49 +89,6 @@ async fn grace_period_is_paused_while_output_waits_for_an_attached_reader() {
 }
 
 #[tokio::test]
-async fn stop_during_the_wait_for_orphans_is_final_if_a_replay_would_skip_a_step() {
-    for code in [0, 1] {
-        let directory = tempfile::tempdir().expect("a directory");
-        let grace = Grace { child: FOREVER, kill: FOREVER };
-        let handlers = Handlers::new().grace(grace).exec().expect("the first handler");
-        let argv = ["sh", "-c", "(sleep 300 &); echo $DTASK_TASK_FLOW > socket; exec sleep 300"];
-        let payload = serde_json::json!({"argv": argv, "cwd": directory.path()}).to_string();
-        let journal = Some(Default::default());
-        let mut attempt =
-            TestAttempt::begin(&handlers, Assignment { journal, ..assignment(5, "exec", payload) });
-        let socket = wait_for_file(&directory.path().join("socket")).await;
-        let calls = async {
-            let mut channel = Channel::connect(Path::new(socket.trim())).await.expect("a socket");
-            let operation = Operation::Step { name: "upload".into(), input: Input::default() };
-            channel.send(&Request::Begin { depth: 0, operation }, b"").await.expect("sent");
-            channel.receive::<Reply>().await.expect("a reply");
-            channel
-                .send(&Request::Exited { code, record_failure: false }, b"")
-                .await
-                .expect("sent");
-            if code == 0 {
-                channel.receive::<Reply>().await.expect("a reply");
-                channel = Channel::connect(Path::new(socket.trim())).await.expect("a socket");
-                channel.send(&Request::Restart, b"").await.expect("sent");
-            }
-            // No event marks the start of the wait.
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        };
-        tokio::select! {
-            () = calls => {}
-            () = attempt.logged("never") => {}
-        }
-        attempt.signal(HandlerSignal::Term);
-        let (ending, _) = attempt.end().await;
-        assert!(ending.error.ends_with("(sleep) when the attempt was stopped"), "{ending:?}");
-        assert_eq!(
-            (ending.conclusive, ending.retryable, ending.again_after),
-            (code == 0, code != 0, None)
-        );
-    }
-}
-
-#[tokio::test]
 async fn documented_trap_stops_loops_and_pipelines_and_keeps_the_exit_status() {
     for shell in ["sh", "bash"] {
         for helper in ["while :; do sleep 300; done", "sleep 300 | cat"] {
@@ -162,6 +118,7 @@ async fn stop_request_ends_the_wait_for_child_processes() {
         signals.iter().for_each(|signal| attempt.signal(*signal));
         let (ending, _) = attempt.end().await;
         assert!(ending.error.contains("when the attempt was stopped"), "{ending:?}");
+        assert!(!ending.conclusive, "a cancel must decide the outcome");
         wait_for_exit(&wait_for_file(&directory.path().join("pid")).await).await;
     }
 }

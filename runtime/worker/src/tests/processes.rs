@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use dtask_client::api::markers::{Loss, Marker};
 use dtask_core::frame::Pipe;
 use dtask_core::limits;
 use dtask_core::worker::config::ATTACHED_HELD_MAX;
@@ -184,18 +185,21 @@ async fn later_run_of_an_attached_command_needs_no_reader() {
 }
 
 #[tokio::test]
-async fn exec_logs_both_streams_and_its_result_is_the_tail_of_stdout() {
+async fn exec_logs_both_streams_and_its_result_is_stdout_as_text() {
     let (ending, log) = TestAttempt::exec(script("echo out; echo err >&2")).end().await;
     assert_eq!(text(&ending.output), r#""out""#);
     assert!(log.contains("out\n") && log.contains("err\n"), "{log}");
-    let count = limits::OUTPUT_TAIL_BYTES_MAX * 2;
-    let (ending, log) =
-        TestAttempt::exec(script(&format!("head -c {count} /dev/zero | tr '\\0' x; echo end")))
-            .end()
-            .await;
-    assert_eq!(log.len(), count + 4);
-    assert!(text(&ending.output).ends_with("xend\""));
-    assert!(ending.output.len() <= limits::OUTPUT_TAIL_BYTES_MAX + 2);
+    for (printed, result) in [("1.10", r#""1.10""#), ("", r#""""#), (r"a\n\n", r#""a\n\n""#)] {
+        let (ending, _) = TestAttempt::exec(script(&format!("printf '{printed}'"))).end().await;
+        assert_eq!(text(&ending.output), result);
+    }
+    let max = limits::RESULT_BYTES_MAX;
+    for (count, loss) in [(max - 2, None), (max - 1, Some(Loss::TooLarge))] {
+        let shell = format!("head -c {count} /dev/zero | tr '\\0' x");
+        let (ending, log) = TestAttempt::exec(script(&shell)).end().await;
+        assert_eq!((ending.succeeded, log.len()), (true, count));
+        assert_eq!(Marker::of(&ending.output).and_then(Marker::loss), loss);
+    }
 }
 
 #[tokio::test]
@@ -325,6 +329,7 @@ async fn daemon_that_keeps_the_pipe_does_not_hang_or_fail_the_attempt() {
         ending.succeeded && ending.error.contains("redirect the daemon's output"),
         "{ending:?}"
     );
+    assert_eq!(Marker::of(&ending.output).and_then(Marker::loss), Some(Loss::CutOff));
     assert!(begin.elapsed() < Duration::from_secs(20), "{:?}", begin.elapsed());
     let left = wait_for_file(&pid).await;
     std::process::Command::new("sh")

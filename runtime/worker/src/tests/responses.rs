@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dtask_client::api::markers::{Loss, Marker};
 use dtask_core::limits::RESULT_BYTES_MAX;
 use dtask_core::worker::{HandlerExit, HandlerSignal};
 use serde_json::{Value, json};
@@ -38,14 +39,14 @@ fn post() -> Value {
 }
 
 #[tokio::test]
-async fn only_a_notification_is_retried_when_its_url_is_not_allowed() {
+async fn request_is_retried_when_its_url_is_not_allowed() {
     let allowed = "http://127.0.0.1:1/shop".to_owned();
     let task = request(&json!({"url": "http://127.0.0.1:1/ops"}));
-    for (id, retryable) in [("report", false), ("report~failure.7", true)] {
+    for id in ["report", "report~failure.7"] {
         let assignment = Assignment { task_id: id.into(), ..task.clone() };
         let (ending, _) = begin(to(&[&allowed]), assignment).end().await;
         assert!(ending.error.starts_with("URL_NOT_ALLOWED"), "{ending:?}");
-        assert_eq!(ending.retryable, retryable, "{id}");
+        assert!(ending.retryable, "{id}");
     }
 }
 
@@ -90,23 +91,57 @@ async fn conflict_is_retried_from_the_second_attempt_on() {
     }
 }
 
+fn loss(ending: &HandlerExit) -> Option<Loss> {
+    Marker::of(&ending.output)?.loss()
+}
+
 #[tokio::test]
-async fn unusable_body_after_a_success_status_is_a_success_with_a_note() {
+async fn incomplete_body_is_marked_and_only_a_get_that_broke_off_is_retried() {
     let complete = |body: String| format!("Content-Length: {}\r\n\r\n{body}", body.len());
-    for (rest, note) in [
-        ("Content-Length: 100\r\n\r\npartial".to_owned(), "is incomplete"),
-        ("Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\nzz\r\n".to_owned(), "is incomplete"),
-        (complete("x".repeat(RESULT_BYTES_MAX + 1)), "exceeds the result limit"),
+    for (rest, expected) in [
+        ("Content-Length: 100\r\n\r\npartial".to_owned(), Loss::CutOff),
+        ("Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\nzz\r\n".to_owned(), Loss::CutOff),
+        (complete("x".repeat(RESULT_BYTES_MAX + 1)), Loss::TooLarge),
         // Too large only after it is escaped as a JSON string.
-        (complete("\"".repeat(RESULT_BYTES_MAX / 2 + 1)), "exceeds the result limit"),
+        (complete("\"".repeat(RESULT_BYTES_MAX / 2 + 1)), Loss::TooLarge),
     ] {
-        let (ending, log) = attempt(1, post(), &format!("200 OK\r\n{rest}")).await;
-        assert!(ending.succeeded && ending.output.is_empty(), "{}", ending.error);
-        assert!(ending.error.contains(note) && log.contains(note), "{}", ending.error);
+        let response = format!("200 OK\r\n{rest}");
+        let (ending, _) = attempt(1, post(), &response).await;
+        assert_eq!((ending.succeeded, loss(&ending)), (true, Some(expected)));
+        assert!(ending.error.starts_with("the result is incomplete"), "{}", ending.error);
+        let (ending, _) = attempt(1, json!({}), &response).await;
+        assert_eq!((ending.succeeded, ending.retryable), (expected == Loss::TooLarge, true));
     }
     let body = "x".repeat(RESULT_BYTES_MAX - 2);
     let (ending, _) = attempt(1, post(), &format!("200 OK\r\n{}", complete(body))).await;
     assert_eq!((ending.output.len(), &*ending.error), (RESULT_BYTES_MAX, ""));
+}
+
+#[tokio::test]
+async fn reset_cuts_off_a_body_without_a_length_and_at_most_once_does_not_repeat_it() {
+    let (listener, host) = listen("http").await;
+    let task = Assignment { at_most_once: true, ..request(&json!({"url": host})) };
+    let mut attempt = begin(to(&[&host]), task);
+    let (_, stream) = respond(&listener, b"HTTP/1.1 200 OK\r\n\r\npartial").await;
+    attempt.logged("returned 200").await;
+    stream.set_zero_linger().expect("the socket is open");
+    drop(stream);
+    let (ending, _) = attempt.end().await;
+    assert_eq!((ending.succeeded, loss(&ending)), (true, Some(Loss::CutOff)));
+}
+
+#[tokio::test]
+async fn body_that_is_declared_as_text_is_json_only_if_it_is_an_object_or_an_array() {
+    for (kind, body, result) in [
+        ("Text/plain; charset=utf-8", "1.10\n", r#""1.10""#),
+        ("text/html", r#""Ada""#, r#""\"Ada\"""#),
+        ("text/plain", " [1]", "[1]"),
+        ("text/json", "7", "7"),
+        ("application/json", "7", "7"),
+    ] {
+        let response = format!("200 OK\r\nContent-Type: {kind}\r\n\r\n{body}");
+        assert_eq!(attempt(1, post(), &response).await.0.output, result, "{kind}");
+    }
 }
 
 #[tokio::test]
@@ -118,7 +153,8 @@ async fn stop_while_reading_the_body_keeps_the_success() {
     attempt.signal(HandlerSignal::Term);
     attempt.signal(HandlerSignal::Kill);
     let (ending, _) = attempt.end().await;
-    assert!(ending.succeeded && ending.conclusive && ending.output.is_empty(), "{ending:?}");
+    assert!(ending.succeeded && ending.conclusive, "{ending:?}");
+    assert_eq!(loss(&ending), Some(Loss::CutOff));
 }
 
 #[tokio::test]

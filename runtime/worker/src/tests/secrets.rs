@@ -3,13 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use dtask_client::api::markers::{Loss, Marker};
 use dtask_core::worker::HandlerExit;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::processes::TestAttempt;
-use super::requests::{echoed, listen, request, server, to};
+use super::requests::{listen, request, server, to};
 use super::*;
 use crate::{Handlers, Secrets};
 
@@ -38,13 +39,22 @@ fn http(secrets: Secrets, host: &String, payload: &Value) -> TestAttempt {
     TestAttempt::begin(&handlers, request(payload))
 }
 
+/// The masked value in the marker of a successful attempt.
+fn masked(ending: &HandlerExit) -> Value {
+    let marker = Marker::of(&ending.output).filter(|it| it.loss() == Some(Loss::Masked));
+    let Some(Marker::Inexact { nearest, .. }) = marker.filter(|_| ending.succeeded) else {
+        panic!("{ending:?}")
+    };
+    serde_json::from_slice(nearest).expect("it is JSON")
+}
+
 #[tokio::test]
 async fn command_gets_the_value_and_its_output_is_masked() {
     let directory = directory(&[("db", b"hunter2\n")]);
     let script = r#"test "$S" = hunter2 && printf 'a hun' && sleep 0.1 && printf 'ter2 hun' &&
         echo "$S" >&2"#;
     let (ending, log) = exec(secrets("db", directory.path()), "db", script).await;
-    assert_eq!((ending.succeeded, &ending.output[..]), (true, &br#""a *** hun""#[..]));
+    assert_eq!(masked(&ending), "a *** hun");
     assert!(log.contains("***\n") && log.contains("replaced by ***"), "{log}");
     assert!(!log.contains("hunter2"), "{log}");
 }
@@ -99,7 +109,7 @@ async fn request_carries_secret_headers_and_the_response_is_masked() {
     let headers = json!({"Authorization": "Bearer token", "X-Key": "token"});
     let payload = json!({"url": "secret:hook", "secret_headers": headers});
     let (ending, log) = http(secrets("*", directory.path()), &host, &payload).end().await;
-    let got = echoed(&ending);
+    let got = masked(&ending);
     assert_eq!((&got["authorization"], &got["x-key"]), (&json!("Bearer ***"), &json!("***")));
     assert!(log.starts_with("GET: secret:hook returned 200"), "{log}");
 

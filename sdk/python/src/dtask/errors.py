@@ -160,9 +160,9 @@ class StoreError(DTaskError):
 class ResultInexact(DTaskError):
     """A task has succeeded, but reading its result would change the value. An attempt that it ends is not retried."""
 
-    remedy = "Correct the handler's return annotation or its result. `output` has what the task has stored."
+    remedy = "Correct the task's result, or a handler's return annotation. `output` has what the task has stored."
     output = b""
-    """The nearest JSON of the result, or a command's bytes. Empty if the result has no JSON form."""
+    """The nearest JSON of the result, or a command's bytes. Empty if the task has stored neither."""
 
 
 class OwnSuccessor(Conflict):

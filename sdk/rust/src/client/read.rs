@@ -6,13 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtask_client::api::ApiError;
 use dtask_core::client::ResendPolicy;
-use dtask_core::spec::role::Role;
 use dtask_proto::v1::{self, TaskStatus};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::json::{COMMAND, check_uncut, parse};
+use crate::json::parse;
 use crate::{Client, Error, Progress, StepInfo, TaskInfo, workflow};
 
 /// How long one request waits for a run to finish before it is sent again.
@@ -64,7 +63,8 @@ impl Client {
     /// - `JSON_INVALID` if the result cannot be deserialized as an `R`.
     /// - `STORE_NOT_CONFIGURED` or `RESULT_INEXACT` if a Python or TypeScript handler has put its
     ///   result in a store, or could not store it exactly.
-    /// - `RESULT_INEXACT` if a command's output has the size to which a worker cuts it, 64 KiB.
+    /// - `RESULT_INEXACT` if the output of a command or an HTTP task was too large, was cut off or
+    ///   contained a secret.
     /// - `NOT_FOUND` if the task does not exist.
     /// - `HISTORY_UNAVAILABLE` if the result cannot be read from the history database.
     pub async fn result<R: DeserializeOwned>(&self, id: &str) -> Result<R, Error> {
@@ -72,7 +72,7 @@ impl Client {
     }
 
     /// Like [`Client::result`], but returns a result that is not a string as its text. Use it for
-    /// the output of a command, in which `1.10` is not a number.
+    /// the output of a `--handler` command, in which `1.10` need not be a number.
     ///
     /// # Errors
     /// The same as for [`Client::result`], but `JSON_INVALID` only if the result is not UTF-8.
@@ -97,7 +97,7 @@ impl Client {
             // A node omits it if it cannot read it.
             None => self.last_attempt(id, Some(run)).await?,
         };
-        checked_output(attempt)
+        Ok(attempt.output)
     }
 
     /// Waits for the latest run of a workflow to finish, and returns the result of its final step.
@@ -157,8 +157,7 @@ impl Client {
         execution: u64,
         output: Option<&str>,
     ) -> Result<R, Error> {
-        // Only the attempt has the type, which tells whether such a result may have been cut.
-        let output = match output.filter(|text| check_uncut(text.as_bytes()).is_ok()) {
+        let output = match output {
             Some(text) => Bytes::copy_from_slice(text.as_bytes()),
             None => self.raw_output(execution).await?,
         };
@@ -198,7 +197,7 @@ impl Client {
         let output = match (&step.task_id, step.execution) {
             (_, None) => Bytes::new(),
             // Unlike a lookup by execution id, this also works without a history database.
-            (Some(task_id), Some(_)) => checked_output(self.last_attempt(task_id, None).await?)?,
+            (Some(task_id), Some(_)) => self.last_attempt(task_id, None).await?.output,
             // A retry has reused the step's earlier result.
             (None, Some(execution)) => self.raw_output(execution).await?,
         };
@@ -210,7 +209,7 @@ impl Client {
         let attempt = self.call(ResendPolicy::Read, async |mut to| {
             to.tasks.get_execution(v1::GetExecutionRequest { id: execution, stale: false }).await
         });
-        checked_output(attempt.await?)
+        Ok(attempt.await?.output)
     }
 
     /// With `include_execution`, the node may also return the last attempt of a successful run.
@@ -263,15 +262,6 @@ impl Client {
             Error::new("HISTORY_UNAVAILABLE", message)
         })
     }
-}
-
-fn checked_output(attempt: v1::Execution) -> Result<Bytes, Error> {
-    // The output of a durable function's child is never cut.
-    if attempt.r#type == COMMAND && Role::of(&attempt.task_id) != Role::Child {
-        check_uncut(&attempt.output)
-            .map_err(|error| error.within(format_args!("task {}", attempt.task_id)))?;
-    }
-    Ok(attempt.output)
 }
 
 /// Returns the number of the task's latest run, or an error if that run did not succeed.

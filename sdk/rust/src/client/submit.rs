@@ -276,7 +276,6 @@ impl<R> Submitted<R> {
             && let Some(pushed) = self.client.runtime.run(push.take(&self.client.submits.demand)).await
             // Middleware may have returned another task.
             && pushed.id == self.id()
-            && (*pushed.kind != *json::COMMAND || json::check_uncut(&pushed.output).is_ok())
         {
             return json::parse(&pushed.output, format_args!("the result of task {}", self.id()));
         }

@@ -38,8 +38,8 @@ pub(super) struct Entry {
     pub(super) push: Option<PushSender>,
 }
 
-/// The reply of a task that has been sent, and the task's type if its result is wanted.
-type Sent = (Reply, Option<(PushSender, String)>);
+/// The reply of a task that has been sent, and the receiver of its result if that is wanted.
+type Sent = (Reply, Option<PushSender>);
 
 #[derive(Default)]
 struct Exchange {
@@ -102,7 +102,7 @@ impl Exchange {
         let mut request = v1::SubmitWithResultsRequest::default();
         for Entry { spec, reply, push } in entries.filter(|it| !it.reply.is_closed()) {
             request.push_results |= push.is_some();
-            self.sent.push((reply, push.map(|push| (push, spec.r#type.clone()))));
+            self.sent.push((reply, push));
             request.tasks.push(*spec);
         }
         (!self.sent.is_empty()).then_some(request)
@@ -124,8 +124,8 @@ impl Exchange {
         self.has_worked = true;
         for ((reply, push), result) in self.sent.drain(..).zip(batch.results) {
             let created = result.accepted.as_ref().filter(|it| it.created && it.incarnation != 0);
-            if let Some((task, (push, kind))) = created.zip(push) {
-                let pushed = Pushed { id: task.id.clone(), kind, output: Vec::new() };
+            if let Some((task, push)) = created.zip(push) {
+                let pushed = Pushed { id: task.id.clone(), output: Vec::new() };
                 self.owed.insert(task.incarnation, (push, pushed));
             }
             let refusal = || ApiError::from(result.error.unwrap_or_default()).into_status();

@@ -47,7 +47,6 @@ impl Demand {
 #[derive(Debug)]
 pub(crate) struct Pushed {
     pub(crate) id: String,
-    pub(crate) kind: String,
     pub(crate) output: Vec<u8>,
 }
 

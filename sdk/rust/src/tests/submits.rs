@@ -96,30 +96,12 @@ async fn text_of_a_result_keeps_its_digits_and_has_no_quotes() -> Result<(), Err
 }
 
 #[tokio::test]
-async fn result_that_may_be_the_end_of_a_command_output_is_refused() -> Result<(), Error> {
-    let print = |task_type| Task::<serde_json::Value, String>::new(task_type);
-    let command = |count: usize| serde_json::json!({"argv": [count.to_string()]});
-    let lines = async |command: serde_json::Value, _| {
-        Ok("\n".repeat(command["argv"][0].as_str().unwrap_or_default().parse()?))
-    };
-    const MAIN: crate::DurableTask<(), usize> = crate::DurableTask::new("main");
-    let worker = Worker::new().handle(print("exec"), lines).handle(print("other"), lines);
-    let worker = worker.handle_durable(MAIN, move |(), mut flow| async move {
-        Ok(flow.call("child", print("exec").with(command(65_535))).await?.len())
-    });
+async fn result_of_64_kib_is_read() -> Result<(), Error> {
+    const EXEC: Task<serde_json::Value, String> = Task::new("exec");
+    let worker = Worker::new().handle(EXEC, async |_, _| Ok("x".repeat(65_535)));
     let kit = Scheduler::start(NEW_YEAR, worker).await?;
-    let client = kit.client();
-    for (task_type, bytes, is_cut) in
-        [("other", 65_535, false), ("exec", 65_534, false), ("exec", 65_535, true)]
-    {
-        let task = client.submit(print(task_type).with(command(bytes))).await?;
-        for read in [task.result().await, client.result_text(task.id()).await] {
-            let read = read.map(|text| text.len()).map_err(|error| error.reason().to_owned());
-            assert_eq!(read, if is_cut { Err("RESULT_INEXACT".to_owned()) } else { Ok(bytes) });
-        }
-    }
-    // A worker never cuts the output of a child.
-    assert_eq!(client.submit(MAIN.with(())).await?.result().await?, 65_535);
+    let task = kit.client().submit(EXEC.with(serde_json::json!({"argv": ["print"]}))).await?;
+    assert_eq!(task.result().await?.len(), 65_535);
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use dtask_core::spec::text::format_duration_ms;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::failure::{Failure, code};
@@ -50,23 +51,16 @@ pub(super) async fn run_body(
             return Ok((code, message.into()));
         }
     };
-    let mut stderr = Vec::new();
-    let exited = {
-        let mut copied = pin!(copy_stderr(child.stderr.take(), &mut stderr));
-        let mut exited = pin!(wait_or_stop(name, child, timeout_ms));
-        tokio::select! {
-            () = &mut copied => exited.await?,
-            exited = &mut exited => {
-                let _still_open = timeout(STDERR_GRACE, copied).await;
-                exited?
-            }
-        }
-    };
-    let Some((code, stdout)) = exited else {
+    // The copy continues while the worker waits for background jobs, which would get SIGPIPE.
+    let (tail, stderr) = watch::channel(Vec::new());
+    let copied = tokio::spawn(copy_stderr(child.stderr.take(), tail));
+    let exited = wait_or_stop(name, child, timeout_ms).await;
+    let _still_open = timeout(STDERR_GRACE, copied).await;
+    let Some((code, stdout)) = exited? else {
         let limit = format_duration_ms(timeout_ms.unwrap_or_default());
         return Ok((TIMED_OUT, format!("timed out after {limit}").into()));
     };
-    Ok((code, if code == 0 { stdout } else { stderr }))
+    Ok((code, if code == 0 { stdout } else { stderr.borrow().clone() }))
 }
 
 /// Returns the exit code and stdout, or `None` after a timeout.
@@ -128,12 +122,14 @@ async fn wait_with_stdout(name: &str, mut child: Child) -> Result<(i32, Vec<u8>)
 }
 
 /// Passes a body's stderr through, and keeps its end in `tail`.
-async fn copy_stderr(pipe: Option<ChildStderr>, tail: &mut Vec<u8>) {
+async fn copy_stderr(pipe: Option<ChildStderr>, tail: watch::Sender<Vec<u8>>) {
     let Some(mut pipe) = pipe else { return };
     let mut buffer = vec![0; 64 << 10];
     while let Ok(read @ 1..) = pipe.read(&mut buffer).await {
         let _nowhere_to_report = io::stderr().write_all(&buffer[..read]);
-        tail.extend_from_slice(&buffer[..read]);
-        tail.drain(..tail.len().saturating_sub(STDERR_BYTES_MAX));
+        tail.send_modify(|tail| {
+            tail.extend_from_slice(&buffer[..read]);
+            tail.drain(..tail.len().saturating_sub(STDERR_BYTES_MAX));
+        });
     }
 }

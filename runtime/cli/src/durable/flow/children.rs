@@ -22,13 +22,14 @@ pub(crate) enum ChildCommand {
     ///
     /// A command runs in the script's queue and current directory, possibly on another worker. It
     /// does not inherit the script's variables, secrets or placement. Its result is its standard
-    /// output, which can have up to 1 MiB. A result that is a JSON string is printed without its
-    /// quotes. A task that contains the value of a secret is refused, so use --secret-env.
+    /// output. A result that is a JSON string is printed without its quotes. A task that contains
+    /// the value of a secret is refused, so use --secret-env.
     ///
     /// A child has no DTASK_IDEMPOTENCY_KEY, and gets a new id in a manual retry of the run. Pass it
     /// a key as an argument, for example from `dtask flow step uuid --any-input -- uuidgen`.
     ///
-    /// Exits with status 1 if the child has failed after its own retries, or was cancelled. If the
+    /// Exits with status 1 if the child has failed after its own retries, or was cancelled. It
+    /// also does so if the script captures an incomplete result, such as output above 1 MiB. If the
     /// script then exits with status 1, the run fails without a retry.
     #[command(after_help = "Examples:
   image=$(dtask flow call build --require arch=arm64 -- ./build.sh)
@@ -66,8 +67,7 @@ pub(crate) enum ChildCommand {
     /// for `dtask flow call`.
     ///
     /// Each result is printed as one line, which is empty for an empty result. Text that has
-    /// several lines or starts with a double quote is printed as a JSON string. Output that is
-    /// valid JSON is read as JSON, so `"x"` is printed as `x`, unless you pass --text.
+    /// several lines or starts with a double quote is printed as a JSON string.
     ///
     /// Waits for all children. If any has failed or was cancelled, prints no results and exits with
     /// status 1. If the script then exits with status 1, the run fails without a retry.
@@ -156,7 +156,7 @@ struct TaskArgs {
         conflicts_with = "command"
     )]
     kind: Option<String>,
-    /// Keep the command's output as text even if it is valid JSON, such as `"x"`
+    /// Keep the command's output as text on a worker of 0.4.0 too, which otherwise reads it as JSON
     #[arg(long, conflicts_with = "kind")]
     text: bool,
     #[command(flatten)]

@@ -39,7 +39,7 @@ pub(crate) struct StepArgs {
     #[arg(long, value_name = "DURATION", requires = "retries")]
     retry_delay: Option<String>,
     /// Stop each try after this long with SIGTERM, and 5s later with SIGKILL. It then counts as a
-    /// failure with exit code 124
+    /// failure with exit code 124. Background jobs have the worker's --child-grace instead
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
     #[command(flatten)]

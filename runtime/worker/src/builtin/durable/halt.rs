@@ -42,6 +42,7 @@ impl Flow {
         exit: HandlerExit,
         delays: RequestedDelays,
     ) -> HandlerExit {
+        let exit = HandlerExit { output: self.incomplete.clone().unwrap_or(exit.output), ..exit };
         let is_stopping = self.is_stopping();
         let failure = |error: &str, retryable| HandlerExit::failure(error, retryable);
         let exit = match (self.halt, self.last_failure) {

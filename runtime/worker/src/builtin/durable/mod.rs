@@ -3,11 +3,13 @@
 //! [`Replay`] decides each call. This module adds what only processes have: exit codes, secrets in
 //! their output, and callers that can be killed.
 
+mod bodies;
 pub(super) mod children;
 pub mod fuzzing;
 mod halt;
 mod inputs;
 pub(super) mod output;
+mod returns;
 mod socket;
 pub mod wire;
 
@@ -18,21 +20,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
+use dtask_client::platform::members::Member;
 use dtask_core::frame::Assignment;
 use dtask_core::id::RunNumber;
-use dtask_core::spec::durable::{JournalEntry, Suspension, WriteResult};
+use dtask_core::spec::durable::{Suspension, WriteResult};
 use dtask_core::time::Timestamp;
 use dtask_core::worker::durable::{Answer, Call, Replay, StepRetries};
+use rustix::process::Pid;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
-use super::secrets::SecretMask;
-use crate::AttemptLog;
+use super::secrets::{MaskedChunk, SecretMask};
+use crate::{AttemptLog, Grace};
 use children::Parent;
 pub(super) use halt::yielded;
 use halt::{Halt, fail, lost, overlap};
 use inputs::{CallInput, Inputs};
-use output::{CallFailure, last_line, next_state, recorded_failure, shell_code};
+use output::{CallFailure, last_line, recorded_failure};
+use returns::Destination;
 pub(super) use socket::{dtask_directory, listen};
 use wire::{Channel, Operation, Reply, Request};
 
@@ -55,8 +60,24 @@ pub(super) struct Flow {
     refused: Vec<(Caller, String)>,
     /// Set if the last call returned a recorded failure or a timeout.
     last_failure: Option<CallFailure>,
-    has_completed_body: bool,
+    /// The script's result, if a call has printed an incomplete value to the script's stdout.
+    incomplete: Option<Bytes>,
     halt: Option<Halt>,
+}
+
+/// The running command whose calls a [`Flow`] serves.
+pub(super) struct Script {
+    pub(super) session: Pid,
+    pub(super) grace: Grace,
+    pub(super) inodes: Inodes,
+}
+
+/// The inodes of a command's own ends of its pipes. On macOS, each end has its own.
+#[derive(Clone, Copy)]
+pub(super) struct Inodes {
+    pub(super) stdin: Option<u64>,
+    pub(super) stdout: u64,
+    pub(super) stderr: u64,
 }
 
 /// The event loop's handle to a [`Flow`].
@@ -71,6 +92,9 @@ struct Caller {
     channel: Channel,
     /// `None` until its first request.
     role: Option<Role>,
+    destination: Destination,
+    /// The processes of the session at the start of its current body.
+    earlier: Vec<Member>,
 }
 
 enum Role {
@@ -87,7 +111,8 @@ enum Role {
 
 impl Caller {
     fn new(stream: UnixStream) -> Self {
-        Self { channel: Channel::new(stream), role: None }
+        let channel = Channel::new(stream);
+        Self { channel, role: None, destination: Destination::Read, earlier: Vec::new() }
     }
 }
 
@@ -127,7 +152,7 @@ impl Flow {
             connected: None,
             refused: Vec::new(),
             last_failure: None,
-            has_completed_body: false,
+            incomplete: None,
             halt: None,
         };
         Some((Box::new(flow), control))
@@ -143,11 +168,12 @@ impl Flow {
     pub(super) async fn serve(
         &mut self,
         listener: &UnixListener,
+        script: &Script,
         log: &AttemptLog,
         mask: &SecretMask,
     ) {
         let halt = loop {
-            if let Err(halt) = self.serve_one(listener, log, mask).await {
+            if let Err(halt) = self.serve_one(listener, script, log, mask).await {
                 break halt;
             }
         };
@@ -161,17 +187,6 @@ impl Flow {
         }
     }
 
-    /// Whether the script is blocked in a call, and a later attempt may continue after its steps.
-    pub(super) fn may_continue_later(&self) -> bool {
-        match &self.halt {
-            Some(Halt::Exit(exit)) => {
-                matches!(exit.suspension, Some(Suspension::Awaits(_))) || exit.again_after.is_some()
-            }
-            Some(Halt::StepFailed { .. }) => true,
-            Some(Halt::CallerKilled) | None => false,
-        }
-    }
-
     /// Closes the connections after the session has ended, which ends any escaped caller.
     pub(super) fn disconnect(&mut self) {
         self.callers.extend(self.connected.take());
@@ -181,12 +196,7 @@ impl Flow {
         }
     }
 
-    /// Whether this attempt has completed a step or a loop iteration, which a replay skips.
-    pub(super) const fn has_completed_body(&self) -> bool {
-        self.has_completed_body
-    }
-
-    pub(super) fn is_stopping(&self) -> bool {
+    fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::SeqCst)
     }
 
@@ -194,6 +204,7 @@ impl Flow {
     async fn serve_one(
         &mut self,
         listener: &UnixListener,
+        script: &Script,
         log: &AttemptLog,
         mask: &SecretMask,
     ) -> Result<(), Halt> {
@@ -212,7 +223,7 @@ impl Flow {
         let answer = tokio::select! {
             // A killed caller is noticed before the script's next call, which is then no overlap.
             biased;
-            index = readable => match self.receive(index, log, mask).await? {
+            index = readable => match self.receive(index, script, log, mask).await? {
                 Some(answer) => answer,
                 None => return Ok(()),
             },
@@ -226,11 +237,8 @@ impl Flow {
             }
         };
         match answer {
-            Answer::Return(entry) => self.return_entry(&entry).await,
-            Answer::ReturnAll(items) => match items.iter().find_map(output::failure) {
-                Some(failure) => self.return_failure(failure).await,
-                None => self.exit(0, &output::lines(&items)).await,
-            },
+            Answer::Return(entry) => self.return_entry(entry).await,
+            Answer::ReturnAll(items) => self.return_items(items).await,
             Answer::Started(handle) => self.exit(0, format!("{handle}\n").as_bytes()).await,
             Answer::RunStep(name) => {
                 if let Some(changes) = self.replay.record_start() {
@@ -239,11 +247,13 @@ impl Flow {
                 }
                 let run = self.replay.kept_key_run().unwrap_or(self.key.0);
                 let key = format!("{}:{run}:{name}@{}", self.task_id, self.key.1.as_micros());
+                self.begin_body(script)?;
                 self.reply(Some(Role::Step(name)), Reply::RunStep, key.as_bytes()).await
             }
             Answer::Iterate { state, .. } => {
                 let reply = Reply::Iterate { is_first: state.is_none() };
                 let role = Role::Loop { is_done: false };
+                self.begin_body(script)?;
                 self.reply(Some(role), reply, &state.unwrap_or_default()).await
             }
             Answer::Changed(is_new) => self.exit(u8::from(!is_new), b"").await,
@@ -261,6 +271,7 @@ impl Flow {
     async fn receive(
         &mut self,
         index: usize,
+        script: &Script,
         log: &AttemptLog,
         mask: &SecretMask,
     ) -> Result<Option<Answer>, Halt> {
@@ -268,11 +279,8 @@ impl Flow {
             self.callers.extend(self.connected.take());
         }
         let (request, data) = self.callers[index].channel.receive().await.map_err(lost)?;
-        if self.is_stopping() {
-            // The worker adds the reason for the stop.
-            return Err(fail("", true));
-        }
-        let data = mask.all(data.into());
+        self.check_running()?;
+        let MaskedChunk { data, is_changed, .. } = mask.replace(&[], data.into(), false);
         let call = match request {
             Request::Abort { retryable } => {
                 return Err(fail(String::from_utf8_lossy(&data), retryable));
@@ -297,14 +305,17 @@ impl Flow {
             }
             _ if index + 1 < self.callers.len() => return Err(overlap()),
             Request::Restart => return Err(Halt::Exit(Box::new(yielded()))),
-            Request::Begin { depth, operation } => {
+            Request::Begin { depth, operation, stdout } => {
+                self.callers[index].destination = Destination::of(stdout, script.inodes);
                 self.check_order(depth, &operation)?;
                 return self.begin(operation, mask).await;
             }
             Request::Exited { code, record_failure } => {
-                self.end_body(code, record_failure, data, mask).await?
+                self.wait_for_background(script, code, &data, mask).await?;
+                self.end_body(code, record_failure, data, is_changed, mask).await?
             }
             Request::TryFailed { code, retries, delay_ms, requested_ms } => {
+                self.wait_for_background(script, code, &data, mask).await?;
                 let error = recorded_failure(code, last_line(&data, mask));
                 if let Some(Role::Step(name)) = &self.callers[index].role {
                     let line = format!("[dtask: a try of {}]\n", output::step_error(name, &error));
@@ -314,9 +325,13 @@ impl Flow {
                 retry.unwrap_or_else(|| Call::EndStep { failed: true, value: error.into() })
             }
         };
-        self.has_completed_body |=
-            matches!(call, Call::EndStep { .. } | Call::Next(_) | Call::Done(_));
         Ok(Some(self.replay.call(call)))
+    }
+
+    /// Ends an attempt that is being stopped, so that the effects of the stop are not recorded.
+    fn check_running(&self) -> Result<(), Halt> {
+        // The worker adds the reason for the stop.
+        if self.is_stopping() { Err(fail("", true)) } else { Ok(()) }
     }
 
     /// Checks that an operation may follow the earlier ones. A query always may.
@@ -397,60 +412,6 @@ impl Flow {
             }
         };
         Ok(Some(self.replay.call(call)))
-    }
-
-    /// The call for a body that has exited with `code`. `data` is as in [`Request::Exited`].
-    async fn end_body(
-        &mut self,
-        code: i32,
-        record_failure: bool,
-        data: Bytes,
-        mask: &SecretMask,
-    ) -> Result<Call, Halt> {
-        match (self.callers.last().and_then(|caller| caller.role.as_ref()), code) {
-            (Some(Role::Loop { is_done: true }), 0) => Ok(Call::Done(data)),
-            (Some(Role::Loop { is_done: false }), 0) => {
-                next_state(data).map(Call::Next).map_err(|error| fail(error, false))
-            }
-            (Some(Role::Loop { .. }), _) => {
-                self.exit(shell_code(code), b"").await.map(|()| Call::Leave)
-            }
-            (Some(Role::Step(name)), ..=-1 | 1..) => {
-                let line = last_line(&data, mask);
-                if !record_failure {
-                    return Err(Halt::StepFailed { name: name.clone(), code, line });
-                }
-                Ok(Call::EndStep { failed: true, value: recorded_failure(code, line).into() })
-            }
-            _ => Ok(Call::EndStep { failed: false, value: data }),
-        }
-    }
-
-    async fn return_entry(&mut self, entry: &JournalEntry) -> Result<(), Halt> {
-        if let Some(failure) = output::failure(entry) {
-            return self.return_failure(failure).await;
-        }
-        let value = match self.callers.last().and_then(|caller| caller.role.as_ref()) {
-            Some(Role::Race(keys)) => Bytes::from(output::winner(entry, keys)),
-            Some(_) | None => output::value(entry),
-        };
-        self.exit(0, &value).await
-    }
-
-    async fn return_id(&mut self, handle: &str) -> Result<(), Halt> {
-        if let Some(id) = self.replay.child_id(&self.task_id, handle) {
-            return self.exit(0, format!("{id}\n").as_bytes()).await;
-        }
-        let error = format!(
-            "the id of the child `{handle}` is unknown; pass the handle of a child that this run \
-             has started with DTask 0.4.0 or later"
-        );
-        self.return_failure(CallFailure { code: 1, error }).await
-    }
-
-    async fn return_failure(&mut self, failure: CallFailure) -> Result<(), Halt> {
-        self.last_failure = Some(failure.clone());
-        self.exit(failure.code, failure.error.as_bytes()).await
     }
 
     async fn exit(&mut self, code: u8, data: &[u8]) -> Result<(), Halt> {

@@ -1,7 +1,7 @@
 //! Converts between journal entries and what scripts have: output, errors and exit codes.
 
 use bytes::Bytes;
-use dtask_client::api::markers::Marker;
+use dtask_client::api::markers::{Loss, Marker, inexact};
 use dtask_core::spec::durable::{EntryKind, EntryState, JournalEntry, child_failure, escape_name};
 use serde::de::IgnoredAny;
 
@@ -16,6 +16,8 @@ const TIMED_OUT: u8 = 7;
 const RECORDED_CODE: &str = "exit code ";
 /// A loop's state is passed in an environment variable, which Linux limits to 128 KiB.
 const STATE_BYTES_MAX: usize = 64 << 10;
+/// The bytes that a line of a map cannot contain.
+const BREAKS: [u8; 3] = [b'\n', b'\r', 0];
 
 /// How `dtask flow` exits after a recorded failure or a timeout.
 #[derive(Clone)]
@@ -49,11 +51,21 @@ pub(super) fn failure(entry: &JournalEntry) -> Option<CallFailure> {
     Some(CallFailure { code, error })
 }
 
-/// The error if an SDK has given a child or an event a value that is only a [`Marker`].
+/// The marker that an entry has in place of its value.
+pub(super) fn marker(entry: &JournalEntry) -> Option<Marker<'_>> {
+    let marker = Marker::of(&entry.value).filter(|_| entry.state == EntryState::Succeeded)?;
+    // A step can print any bytes, and the worker marks them only if it has masked them.
+    (is_foreign(entry) || marker.loss() == Some(Loss::Masked)).then_some(marker)
+}
+
+/// The error if an entry has only a [`marker`].
 pub(in crate::builtin) fn unreadable(entry: &JournalEntry) -> Option<String> {
-    let is_foreign = matches!(entry.kind, EntryKind::Event | EntryKind::Child);
-    let marker = Marker::of(&entry.value).filter(|_| is_foreign)?;
-    Some(format!("cannot read `{}`: {marker}", entry.name))
+    Some(format!("cannot read `{}`: {}", entry.name, marker(entry)?))
+}
+
+/// Whether an entry's value comes from outside the function.
+pub(in crate::builtin) const fn is_foreign(entry: &JournalEntry) -> bool {
+    matches!(entry.kind, EntryKind::Event | EntryKind::Child)
 }
 
 /// The value of a step that has failed with this exit code and last line of stderr.
@@ -75,7 +87,7 @@ pub(super) fn last_line(stderr: &[u8], mask: &SecretMask) -> Option<String> {
 /// What a call prints. The output of a step or a loop is unchanged. The text of an event or a child
 /// has no JSON quotes, and ends with a newline.
 pub(super) fn value(entry: &JournalEntry) -> Bytes {
-    if !matches!(entry.kind, EntryKind::Event | EntryKind::Child) {
+    if !is_foreign(entry) {
         return entry.value.clone();
     }
     let mut text = unquoted(&entry.value);
@@ -96,21 +108,34 @@ pub(super) fn winner(entry: &JournalEntry, keys: &[Box<str>]) -> Vec<u8> {
 /// What a map prints: one line for each item. Exactly the lines that start with `"` are JSON
 /// strings.
 pub(super) fn lines(items: &[JournalEntry]) -> Vec<u8> {
-    let is_break = |byte: &u8| matches!(byte, b'\n' | b'\r' | 0);
     let mut lines = Vec::new();
     for JournalEntry { value, .. } in items {
         let is_structure = matches!(value.trim_ascii_start().first(), Some(b'{' | b'['))
             && serde_json::from_slice::<IgnoredAny>(value).is_ok();
         let mut line = unquoted(value);
         if is_structure {
-            line.retain(|byte| !is_break(byte));
-        } else if line.starts_with(b"\"") || line.iter().any(is_break) {
+            line.retain(|byte| !BREAKS.contains(byte));
+        } else if needs_quotes(&line) {
             line = serde_json::Value::from(String::from_utf8_lossy(&line)).to_string().into();
         }
         lines.extend(line);
         lines.push(b'\n');
     }
     lines
+}
+
+/// Replaces the value of a map's item by a marker if [`lines`] would change its bytes.
+pub(super) fn mark_binary(item: &mut JournalEntry) {
+    let is_binary = item.state == EntryState::Succeeded && str::from_utf8(&item.value).is_err();
+    if is_binary && needs_quotes(&item.value) {
+        let problem = "the output is not UTF-8, so it cannot be printed as one line; encode it, for \
+                       example with base64";
+        item.value = inexact(problem, b"").into();
+    }
+}
+
+fn needs_quotes(line: &[u8]) -> bool {
+    line.starts_with(b"\"") || line.iter().any(|byte| BREAKS.contains(byte))
 }
 
 fn unquoted(value: &[u8]) -> Vec<u8> {

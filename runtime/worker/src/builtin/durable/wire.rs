@@ -33,7 +33,12 @@ const PART_BYTES_MAX: usize = 128 << 20;
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Request {
     /// Starts a call. `depth` counts the `dtask flow loop` processes among the caller's ancestors.
-    Begin { depth: usize, operation: Operation },
+    Begin {
+        depth: usize,
+        operation: Operation,
+        #[serde(default)]
+        stdout: Stdout,
+    },
     /// The body of a step or an iteration has exited with `code`, which is -N for signal N. The
     /// data is its stdout after a success, and otherwise the end of its stderr.
     Exited { code: i32, record_failure: bool },
@@ -156,6 +161,18 @@ pub enum Stdin {
     Read(Vec<u8>),
     /// A pipe, a socket or a file.
     Unread { inode: u64 },
+}
+
+/// Where a call prints its value.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub enum Stdout {
+    /// /dev/null.
+    Discarded,
+    Pipe {
+        inode: u64,
+    },
+    #[default]
+    Other,
 }
 
 /// A child or a compensation, before the worker applies the defaults from its parent.

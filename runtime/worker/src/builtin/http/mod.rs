@@ -1,7 +1,8 @@
 //! The handler for the task type `http`, whose payload is a request (docs/guides/handlers.md). This
-//! file follows redirects and converts the response into the attempt's result.
+//! file follows redirects and decides what the status of a response means.
 
 mod allow;
+mod body;
 mod durable;
 mod headers;
 mod resolve;
@@ -18,7 +19,6 @@ use dtask_client::net::http::{
 };
 use dtask_core::frame::Assignment;
 use dtask_core::limits;
-use dtask_core::spec::role::Role;
 use dtask_core::spec::secret::URL_PREFIX;
 use dtask_core::worker::HandlerExit;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
@@ -32,7 +32,7 @@ pub use allow::UrlPrefix;
 pub use durable::fuzzing::commit_calls;
 pub(super) use runner::HttpRunner;
 
-use super::outcome::result_of;
+use super::outcome::explained;
 use super::secrets::{SecretMask, Secrets};
 use crate::runner::AttemptLog;
 use durable::HttpFlow;
@@ -90,6 +90,9 @@ impl HttpSettings {
         let ending = loop {
             let mut call = first.clone();
             if let Some(flow) = &flow {
+                if let Some(ending) = flow.unreadable_step() {
+                    break ending;
+                }
                 if let Err(wrong) = flow.wrap(assignment, &mut call.payload) {
                     let error = format!("invalid payload for a durable http task: {wrong}");
                     return HandlerExit::failure(error, false);
@@ -103,7 +106,7 @@ impl HttpSettings {
             }
         };
         log.write(mask.note()).await;
-        HandlerExit { error: mask.text(&ending.error).into(), ..ending }
+        explained(HandlerExit { error: mask.text(&ending.error).into(), ..ending })
     }
 
     /// Sends the request, and follows redirects. Returns `None` if a durable task repeats it.
@@ -117,7 +120,7 @@ impl HttpSettings {
         stop: &CancellationToken,
     ) -> Option<HandlerExit> {
         let (first_origin, mut keys) = (url.origin(), &self.keys[..]);
-        for _ in 0..=REDIRECTS_MAX {
+        for redirects in 0..=REDIRECTS_MAX {
             // Errors reach logs and notifications, and the path of a webhook is often its secret.
             let host = match &call.target {
                 UrlSource::Url(_) => url.origin().ascii_serialization(),
@@ -128,10 +131,9 @@ impl HttpSettings {
                     "URL_NOT_ALLOWED: the URL at {host} does not match any --allow-http prefix of \
                      this worker; check the path too"
                 );
-                // A notification cannot choose its queue, and another worker may allow its URL.
-                let role = Role::of(&assignment.task_id);
-                let is_retryable = matches!(role, Role::Notification | Role::Hook);
-                return Some(HandlerExit::failure(error, is_retryable));
+                // The leader chooses by the first URL, unless it is older or a secret has changed.
+                // Nothing has been sent then, and another worker may allow that URL.
+                return Some(HandlerExit::failure(error, redirects == 0));
             }
             if url.origin() != first_origin {
                 // This also holds after a redirect back, because the other origin chose that URL.
@@ -164,7 +166,8 @@ impl HttpSettings {
                 if flow.is_some() {
                     return Some(durable::refuse_plain_success(status));
                 }
-                return Some(success(response, &summary, mask, log, stop).await);
+                let may_repeat = call.method.is_safe() && !assignment.at_most_once;
+                return Some(body::success(response, &summary, may_repeat, mask, stop).await);
             }
             let followed = match status.as_u16() {
                 301..=303 => call.method.is_safe(),
@@ -196,36 +199,6 @@ fn outcome_unknown(problem: &str) -> HandlerExit {
 
 fn aborted() -> HandlerExit {
     HandlerExit::failure("the request was aborted because the attempt was stopped", true)
-}
-
-/// Reads the result after a success status. The server has done the work, so the attempt succeeds
-/// whatever happens to the body. A partial body is never used as the result.
-async fn success(
-    mut response: HttpResponse,
-    summary: &str,
-    mask: &SecretMask,
-    log: &AttemptLog,
-    stop: &CancellationToken,
-) -> HandlerExit {
-    let (mut body, limit) = (Vec::new(), limits::RESULT_BYTES_MAX);
-    let result = match stop.run_until_cancelled(response.read(&mut body, limit)).await {
-        // Encoding text as a JSON string can make it longer.
-        Some(Ok(())) => (body.len() <= limit)
-            .then(|| result_of(mask.all(body.into()).into()))
-            .filter(|result| result.len() <= limit)
-            .ok_or_else(|| format!("exceeds the result limit of {limit} bytes")),
-        Some(Err(error)) => Err(format!("is incomplete ({})", cause(&*error))),
-        None => Err("was still incomplete when the attempt timed out or was stopped".to_owned()),
-    };
-    let ending = match result {
-        Ok(result) => HandlerExit::success(result),
-        Err(problem) => {
-            let note = format!("{summary}, but the response body {problem}; the result is empty");
-            log.write(format!("[dtask: {note}]\n").into()).await;
-            HandlerExit { error: note.into(), ..HandlerExit::success(Bytes::new()) }
-        }
-    };
-    HandlerExit { conclusive: true, ..ending }
 }
 
 /// Decides whether an unexpected status is retried. `repeat` is true from the second attempt on.

@@ -19,6 +19,15 @@ pub struct SecretMask {
     has_replaced: AtomicBool,
 }
 
+/// Masked data, with the end that could be the start of a value.
+#[derive(Default)]
+pub(crate) struct MaskedChunk {
+    pub(crate) data: Bytes,
+    pub(crate) held: Bytes,
+    /// Whether anything in `data` was replaced.
+    pub(crate) is_changed: bool,
+}
+
 impl SecretMask {
     /// Hides each value, each of its lines, and each of `parts`: as they are, as JSON string
     /// content, and percent-encoded.
@@ -45,7 +54,7 @@ impl SecretMask {
 
     /// Masks data that is complete.
     pub fn all(&self, data: Bytes) -> Bytes {
-        self.replace(data, false).0
+        self.replace(&[], data, false).data
     }
 
     /// Masks data that is only hashed, so that the log gets no [`SecretMask::note`] for it.
@@ -68,10 +77,9 @@ impl SecretMask {
     /// Masks the next chunk of a stream. An end that could be the start of a value stays in `held`
     /// until the next call. Pass what remains there to [`SecretMask::all`] when the stream ends.
     pub fn chunk(&self, held: &mut Bytes, chunk: Bytes) -> Bytes {
-        let data = if held.is_empty() { chunk } else { [&held[..], &chunk].concat().into() };
-        let masked;
-        (masked, *held) = self.replace(data, true);
-        masked
+        let masked = self.replace(held, chunk, true);
+        *held = masked.held;
+        masked.data
     }
 
     /// The line to append to the attempt's log, if anything was replaced.
@@ -79,9 +87,12 @@ impl SecretMask {
         if self.has_replaced.load(Ordering::Relaxed) { NOTE.into() } else { Bytes::new() }
     }
 
-    /// Returns the masked data and, if more follows, the end that could be the start of a value.
-    fn replace(&self, data: Bytes, more_follows: bool) -> (Bytes, Bytes) {
-        let Some(finder) = &self.finder else { return (data, Bytes::new()) };
+    /// Masks `held` followed by `chunk`. Holds nothing back unless more follows.
+    pub(crate) fn replace(&self, held: &[u8], chunk: Bytes, more_follows: bool) -> MaskedChunk {
+        let data = if held.is_empty() { chunk } else { [held, &chunk].concat().into() };
+        let Some(finder) = &self.finder else {
+            return MaskedChunk { data, ..MaskedChunk::default() };
+        };
         let undecided =
             |from| if more_follows { self.partial_match(&data, from) } else { data.len() };
         let (mut masked, mut done, mut end) = (Vec::with_capacity(data.len()), 0, undecided(0));
@@ -98,7 +109,7 @@ impl SecretMask {
             }
         }
         masked.extend_from_slice(&data[done..end]);
-        (masked.into(), data.slice(end..))
+        MaskedChunk { data: masked.into(), held: data.slice(end..), is_changed: done > 0 }
     }
 
     /// The first position, at or after `from`, where the rest of `data` is the start of a text.

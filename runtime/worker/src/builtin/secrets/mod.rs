@@ -5,6 +5,7 @@
 
 mod mask;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ use dtask_core::spec::secret::{NAME_RULE, is_valid_name};
 use dtask_core::worker::HandlerExit;
 use rustix::fs::{Mode, OFlags};
 
+pub(super) use mask::MaskedChunk;
 pub use mask::SecretMask;
 
 /// A secret's name, or a prefix of names followed by `*`.
@@ -33,8 +35,13 @@ impl FromStr for SecretPattern {
 }
 
 impl SecretPattern {
-    fn prefix(&self) -> Option<&str> {
+    /// The text before the `*` of a pattern that has one.
+    pub(super) fn prefix(&self) -> Option<&str> {
         self.0.strip_suffix('*')
+    }
+
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
     }
 }
 
@@ -105,6 +112,20 @@ impl Secrets {
             }
         }
         Ok(Self { allowed, directory })
+    }
+
+    pub(super) fn patterns(&self) -> &[SecretPattern] {
+        &self.allowed
+    }
+
+    /// The name and the value of each secret that can be resolved now.
+    pub(super) fn all(&self) -> impl Iterator<Item = (String, String)> + '_ {
+        let files = self.directory.iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let files = files.filter_map(|file| file.file_name().into_string().ok());
+        let names: BTreeSet<String> =
+            files.chain(self.allowed.iter().map(|it| it.0.clone())).collect();
+        let names = names.into_iter().filter(|name| is_valid_name(name));
+        names.filter_map(|name| self.resolve(&name).ok().map(|value| (name, value)))
     }
 
     /// Returns the value of a secret. `name` has passed [`is_valid_name`].

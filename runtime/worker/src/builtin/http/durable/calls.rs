@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::builtin::durable::children::without_secrets;
+use crate::builtin::outcome::unless_masked;
 use crate::builtin::secrets::SecretMask;
 
 /// The fields that say what a call is. The value of each is the call's name.
@@ -79,7 +80,7 @@ impl<'a> Fields<'a> {
             response.calls.push(fields.call(&mut names).map_err(at_call)?);
         }
         let has_result = self.unread.contains_key("result");
-        let result = self.optional("result")?.map(|Value(it)| mask.all(it));
+        let result = self.optional("result")?.map(|Value(it)| unless_masked(it, mask));
         if let Some(field) = self.unread.keys().next() {
             return Err(format!(".{field:.100}: is not a field; use `calls` and `result`"));
         }
@@ -117,15 +118,14 @@ impl<'a> Fields<'a> {
         let call = match kind {
             "step" => {
                 let has_value = self.unread.contains_key("value");
-                let end = match (self.optional::<String>("error")?, self.optional("value")?) {
+                step_end = match (self.optional::<String>("error")?, self.optional("value")?) {
                     (Some(_), Some(_)) => {
                         return Err(".error: a step with a value has no error".into());
                     }
-                    (Some(error), None) => Some((true, error.into())),
-                    (None, Some(Value(value))) => Some((false, value)),
+                    (Some(error), None) => Some((true, self.mask.all(error.into()))),
+                    (None, Some(Value(value))) => Some((false, unless_masked(value, self.mask))),
                     (None, None) => has_value.then(|| (false, Bytes::new())),
                 };
-                step_end = end.map(|(failed, value)| (failed, self.mask.all(value)));
                 retries = self.retries()?;
                 Call::Step { input: self.input(&name, any_input)?, name }
             }

@@ -30,6 +30,7 @@ use tokio::sync::mpsc;
 use super::HttpResponse;
 use super::with_upstreams;
 use crate::AttemptLog;
+use crate::builtin::durable::output::{is_foreign, unreadable};
 use crate::builtin::durable::yielded;
 use crate::builtin::secrets::SecretMask;
 use calls::{ListedCall, Response};
@@ -103,6 +104,13 @@ impl HttpFlow {
     ) -> Self {
         let journal = journal.into_iter().map(|it| (it.name.clone(), it)).collect();
         Self { journal, accepts_held_entries, named: None, written }
+    }
+
+    /// The failure if a step's value was masked. A request would have to show that step as failed,
+    /// and the service might then act as if it had had no effect.
+    pub(super) fn unreadable_step(&self) -> Option<HandlerExit> {
+        let error = self.journal.values().filter(|it| !is_foreign(it)).find_map(unreadable)?;
+        Some(HandlerExit::failure(error, false))
     }
 
     /// Turns the task's request into the next one of the exchange. An error is permanent.
@@ -209,7 +217,7 @@ impl HttpFlow {
                         Some(retry.unwrap_or(Call::EndStep { failed: true, value }))
                     }
                     (None, Some(_)) => Some(Call::Refuse(not_announced(&name))),
-                    // An input can change once, if it has a value in which a secret was masked.
+                    // An input can change once, if it has a value that changes when it is recorded.
                     (Some(it), None) if it.is_repeated || has_input(&it) => {
                         Some(Call::Refuse(not_run(&name)))
                     }
