@@ -11,6 +11,8 @@ use crate::state::{CalendarUse, DedupPosition};
 pub enum Rejection {
     /// A task with this id exists and has a different spec. HTTP 409.
     IdConflict { id: Box<str> },
+    /// A task with another command, HTTP request or steps holds the unique key. HTTP 409.
+    UniqueKeyConflict,
     /// The idempotency key was already used for a different request. HTTP 422.
     RequestReused,
     /// No task has this id. HTTP 404.

@@ -264,6 +264,7 @@ impl Leader {
             | Refusal::UpstreamsChanged
             | Refusal::UniqueKeyChanged
             | Refusal::UniqueKeyHeld
+            | Refusal::UniqueKeyConflict
             | Refusal::UniqueKeysFull
             | Refusal::KeyRatesFull
             | Refusal::IsStep

@@ -315,9 +315,10 @@ impl TaskDraft<'_> {
             }
         };
         let misfire = self.misfire.unwrap_or(Misfire::FireOnce);
-        let overlap = match misfire {
-            Misfire::Skip | Misfire::FireOnce => Overlap::Skip,
-            Misfire::FireAll => Overlap::BufferAll,
+        let (overlap, catch_up_ms) = match misfire {
+            Misfire::Skip => (Overlap::Skip, defaults::CATCH_UP_MS),
+            Misfire::FireOnce => (Overlap::Skip, defaults::CATCH_UP_UNLIMITED_MS),
+            Misfire::FireAll => (Overlap::BufferAll, defaults::CATCH_UP_MS),
         };
         if misfire == Misfire::FireAll && self.overlap == Some(Overlap::Skip) {
             errors.0.push(FieldError::invalid(
@@ -334,7 +335,7 @@ impl TaskDraft<'_> {
             catch_up_ms: errors.collect(check_duration(
                 "catch_up",
                 self.catch_up_ms,
-                defaults::CATCH_UP_MS,
+                catch_up_ms,
                 0,
             ))?,
             overlap: self.overlap.unwrap_or(overlap),

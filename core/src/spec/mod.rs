@@ -11,6 +11,7 @@ pub mod conditions;
 mod conditions_draft;
 pub mod cron;
 pub mod defaults;
+pub mod destination;
 pub mod details;
 pub mod draft;
 pub mod durable;
@@ -36,6 +37,8 @@ pub mod task;
 pub mod text;
 pub mod trace;
 pub mod typos;
+#[cfg(feature = "node")]
+pub(crate) mod work;
 pub mod workflows;
 pub mod zone;
 mod zone_hints;

@@ -125,6 +125,11 @@ pub struct Recurrence {
 }
 
 impl Recurrence {
+    /// Whether the latest missed fire time runs however old it is.
+    pub fn has_no_age_limit(&self) -> bool {
+        self.misfire == Misfire::FireOnce && self.catch_up_ms == defaults::CATCH_UP_UNLIMITED_MS
+    }
+
     /// Whether this is a fixed interval without a start time, whose fire times follow only from one
     /// that is known.
     pub const fn needs_phase(&self) -> bool {

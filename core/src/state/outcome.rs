@@ -91,6 +91,8 @@ pub enum Refusal {
     /// Another task holds the unique key: one that is unfinished for a rerun, or one that is being
     /// stopped for a submit.
     UniqueKeyHeld,
+    /// The task that holds the unique key has another command. Level 5.
+    UniqueKeyConflict,
     /// The cluster keeps the maximum number of keys for `unique_for`.
     UniqueKeysFull,
     /// The cluster keeps the rate limit state of the maximum number of concurrency keys.

@@ -47,7 +47,7 @@ fn a_cron_task_keeps_its_text_and_its_zone_in_canonical_spelling() {
         }
     );
     assert_eq!((recurrence.misfire, recurrence.overlap), (Misfire::FireOnce, Overlap::Skip));
-    assert_eq!(recurrence.catch_up_ms, 24 * 3_600_000);
+    assert!(recurrence.has_no_age_limit());
 }
 
 #[test]

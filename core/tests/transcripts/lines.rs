@@ -156,6 +156,7 @@ pub(crate) fn tokens(before: &str, tokens: &[Token]) -> String {
 fn rejected(why: &Rejection) -> String {
     match why {
         Rejection::IdConflict { .. } => "refused, the id has another spec".to_owned(),
+        Rejection::UniqueKeyConflict => "refused, the unique key has another command".to_owned(),
         Rejection::NotFound { .. } => "refused, not found".to_owned(),
         Rejection::RequestReused => "refused, the request id came before".to_owned(),
         Rejection::Terminal { status } => format!("refused, already {}", name(status)),

@@ -63,6 +63,7 @@ pub(in crate::leader) fn accepted(
                         has finished";
             Err(Rejection::Full { limit: Limit::UniqueKey, what: what.into(), retry_after_ms: 500 })
         }
+        Applied::Refused(Refusal::UniqueKeyConflict) => Err(Rejection::UniqueKeyConflict),
         Applied::Refused(Refusal::UniqueKeysFull) => Err(unique_keys_full(state)),
         Applied::Refused(Refusal::KeyRatesFull) => Err(key_rates_full(state)),
         Applied::Refused(Refusal::JournalsFull) => Err(journals_full()),
@@ -149,6 +150,7 @@ pub(in crate::leader) fn refused(
                      task, or cancel it"
                 .into(),
         },
+        Refusal::UniqueKeyConflict => Rejection::UniqueKeyConflict,
         Refusal::UniqueKeysFull => unique_keys_full(state),
         Refusal::KeyRatesFull => key_rates_full(state),
         Refusal::IsStep => Rejection::Invalid {

@@ -42,7 +42,8 @@ pub(super) fn inputs_to_keep(
     let last = task.last_run.as_ref().filter(|last| last.run == run);
     // A run that hangs and then fails leaves skipped runs behind it. Repeating one of those would report
     // success while the failed fire time stays undone.
-    let hides_a_failure = task.consecutive_failures > 0
+    let hides_a_failure = task.recurrence.is_some()
+        && task.consecutive_failures > 0
         && last.is_some_and(|last| last.status == TaskStatus::Skipped);
     if *wish == RerunKind::RetryLatest && hides_a_failure {
         let detail = format!(

@@ -276,6 +276,12 @@ impl State {
             Some(left) => left == 0,
             None => record.failures >= profile.retry.max_retries,
         };
+        // Upholds S138: the run ends as if it had no retries, so its reason names the cause.
+        let spent = spent
+            || profile.conditions().at_most_once
+                && close.was_killed()
+                && self.rules().ends_at_most_once_when_killed()
+                && !Bug::AtMostOnceRetriesTimeout.is_on();
         let again = |at_least: i64| {
             let retries = record.failures.saturating_add(self.lost_attempts(slot));
             let backoff = self.backoff(&profile.retry, record.serial, retries, record.attempts);
@@ -416,6 +422,14 @@ impl<'a> BoundedClose<'a> {
             || self.outcome == AttemptOutcome::Interrupted
                 && started_at.is_some()
                 && again_after_ms.is_none()
+    }
+
+    /// Whether a timeout or a signal ended the handler at an unknown point of its work. A shell
+    /// reports the signal that killed its child as 128 plus its number.
+    fn was_killed(&self) -> bool {
+        self.outcome == AttemptOutcome::TimedOut
+            || self.outcome == AttemptOutcome::Failed
+                && matches!(self.reported.exit_code, Some(..0 | 129..=192))
     }
 
     fn suspension(&self) -> Option<Suspension<&'a str>> {

@@ -56,14 +56,14 @@ impl State {
             IdLookup::Unknown => (false, None),
             IdLookup::Deleted { slot } => (true, slot),
         };
-        let unique = keys::unique_key(self, create.id, profile);
-        if let Some(answer) = unique.and_then(|key| keys::earlier_answer(self, create.id, key)) {
-            return Ok(answer);
+        let unique = keys::UniqueSubmit::of(self, create, profile);
+        if let Some(answer) = unique.and_then(|submit| keys::earlier_answer(self, submit)) {
+            return answer;
         }
         // Upholds S9: the original submit may have run and then been evicted from the dedup table.
         self.check_for_evicted_original(create, was_deleted)?;
-        if let Some(key) = unique {
-            if let Some(answer) = keys::answer_with_holder(self, create.id, key)? {
+        if let Some(submit) = unique {
+            if let Some(answer) = keys::answer_with_holder(self, submit)? {
                 return Ok(answer);
             }
             keys::check_claim_limit(self, profile)?;

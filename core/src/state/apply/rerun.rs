@@ -13,7 +13,9 @@ use crate::state::rows::record::{PackedBody, Phase, Record, flag};
 use crate::state::rows::schedules::RunSeries;
 use crate::state::schedules::NewRun;
 use crate::state::view::{RunCause, RunView, TaskStatus};
-use crate::state::{Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State, keys, schedules};
+use crate::state::{
+    Applied, ArchivedTaskRef, Refusal, Rerun, RerunKind, State, keys, schedules, workflows,
+};
 
 /// What a run's record keeps of its attempts. A run that was loaded from history has the default.
 #[derive(Clone, Copy, Default)]
@@ -70,6 +72,7 @@ impl State {
         self.check_quota(profile)?;
         if self.slot_of(archived.id.as_bytes()).is_none() {
             keys::check_unique_key_is_free(self, archived.id, profile)?;
+            workflows::check_upstreams_exist(self, profile, archived.last_run.as_ref(), &rerun)?;
         }
         let target = self.load_archived(archived, Some(&rerun), table)?;
         self.trigger_and_record(target, rerun, changes)
@@ -198,6 +201,11 @@ impl State {
         check_not_step(task.body.id())?;
         let retry_of = self.retried_run(slot, rerun)?;
         keys::check_unique_key_is_free(self, task.body.id(), task.profile)?;
+        let latest = match self.records.series(slot) {
+            Some(series) => series.last_run.clone(),
+            None => self.run_view(slot),
+        };
+        workflows::check_upstreams_exist(self, task.profile, latest.as_ref(), rerun)?;
         self.check_record_limit()?;
         self.check_live_task_limit()?;
         self.check_own_payload(slot, rerun.own_payload())?;

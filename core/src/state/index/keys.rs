@@ -8,9 +8,10 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, btree_map};
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use super::queues::{ClassId, QueueId};
-use crate::id::{RecordRef, Slot};
+use crate::id::{RecordRef, Serial, Slot};
 use crate::seeded_bugs::Bug;
 use crate::spec::Overlap;
 
@@ -63,10 +64,10 @@ pub(crate) struct KeyIndex {
     running: BTreeSet<(KeyId, Slot)>,
     /// The runs that are between two attempts, by key and serial.
     retries: BTreeSet<(KeyId, u64, Slot)>,
-    /// The latest debounced task of each key and policy. Callers must check if it is stale.
-    newest: BTreeMap<(KeyId, Overlap), RecordRef>,
-    /// The slots of the unfinished debounced tasks, by key and serial.
-    debounced: BTreeMap<(KeyId, u64), Slot>,
+    /// The latest unfinished debounced task of each key, policy and program. It may have started.
+    newest: BTreeMap<(KeyId, Overlap, u64), RecordRef>,
+    /// The slot and the hash of the program of each unfinished debounced task, by key and serial.
+    debounced: BTreeMap<(KeyId, u64), (Slot, u64)>,
     /// Keys to re-evaluate, in the order in which they were touched.
     touched: Vec<KeyId>,
 }
@@ -107,9 +108,6 @@ impl KeyIndex {
         }
         if entry.touched {
             self.touched.retain(|other| *other != key);
-        }
-        for overlap in [Overlap::BufferOne, Overlap::BufferLatest] {
-            self.newest.remove(&(key, overlap));
         }
         if let Some(removed) = self.keys[key.0 as usize].take() {
             self.by_name.remove(&(removed.queue, removed.name));
@@ -207,33 +205,53 @@ impl KeyIndex {
         self.add_queued(run);
     }
 
-    pub(crate) fn newest(&self, key: KeyId, overlap: Overlap) -> Option<RecordRef> {
-        self.newest.get(&(key, overlap)).copied()
+    /// The latest debounced task of each of these programs.
+    pub(crate) fn newest(
+        &self,
+        key: KeyId,
+        overlap: Overlap,
+        programs: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = RecordRef> + '_ {
+        let all = (key, overlap, *programs.start())..=(key, overlap, *programs.end());
+        self.newest.range(all).map(|(_, task)| *task)
     }
 
-    pub(crate) fn set_newest(&mut self, key: KeyId, overlap: Overlap, task: RecordRef) {
-        self.newest.insert((key, overlap), task);
+    /// Makes a task that [`Self::add_debounced`] has added the latest one of its program.
+    pub(crate) fn set_newest(&mut self, run: KeyedRun, overlap: Overlap) {
+        if let Some(program) = self.debounced_program(run) {
+            let task = RecordRef { slot: run.slot, serial: Serial(run.serial) };
+            self.newest.insert((run.key, overlap, program), task);
+        }
     }
 
-    pub(crate) fn add_debounced(&mut self, run: KeyedRun) {
-        self.debounced.insert((run.key, run.serial), run.slot);
+    pub(crate) fn add_debounced(&mut self, run: KeyedRun, program: u64) {
+        self.debounced.insert((run.key, run.serial), (run.slot, program));
     }
 
     pub(crate) fn remove_debounced(&mut self, run: KeyedRun) {
-        self.debounced.remove(&(run.key, run.serial));
+        let Some((_, program)) = self.debounced.remove(&(run.key, run.serial)) else { return };
+        for overlap in [Overlap::BufferOne, Overlap::BufferLatest] {
+            let burst = (run.key, overlap, program);
+            if self.newest.get(&burst).is_some_and(|task| task.slot == run.slot) {
+                self.newest.remove(&burst);
+            }
+        }
     }
 
-    pub(crate) fn has_debounced(&self, run: KeyedRun) -> bool {
-        self.debounced.get(&(run.key, run.serial)) == Some(&run.slot)
+    /// The hash of the program of an unfinished debounced task.
+    pub(crate) fn debounced_program(&self, run: KeyedRun) -> Option<u64> {
+        let (slot, program) = *self.debounced.get(&(run.key, run.serial))?;
+        (slot == run.slot).then_some(program)
     }
 
     pub(crate) fn debounced_len(&self) -> usize {
         self.debounced.len()
     }
 
-    /// The slots of the unfinished debounced tasks that have this run's key and are older.
-    pub(crate) fn debounced_before(&self, run: KeyedRun) -> impl Iterator<Item = Slot> + '_ {
-        self.debounced.range((run.key, 0)..(run.key, run.serial)).map(|(_, slot)| *slot)
+    /// The slots and programs of the unfinished debounced tasks that have this run's key and are
+    /// older.
+    pub(crate) fn debounced_before(&self, run: KeyedRun) -> impl Iterator<Item = (Slot, u64)> + '_ {
+        self.debounced.range((run.key, 0)..(run.key, run.serial)).map(|(_, task)| *task)
     }
 
     pub(crate) fn opened(&mut self, KeyedRun { key, slot, is_debounced, .. }: KeyedRun) {

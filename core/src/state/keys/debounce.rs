@@ -1,21 +1,24 @@
 //! Debounce: of a burst of one-off tasks with the same concurrency key, only one runs.
 //!
 //! Tasks are debounced only against tasks with the same policy, so one client's policy cannot drop
-//! another's task. Each key and policy has at most one candidate, so a command touches at most one
-//! other task. A task stops being a candidate once it has started, was edited or triggered, or has
-//! reached its maximum delay. The next task then starts a new burst.
+//! another's task. From level 5, they must also have the same program (`spec/work.rs`). A burst has
+//! at most one candidate, so a command touches at most one other task. A task stops being a
+//! candidate once it has started, was edited or triggered, or has reached its maximum delay. The
+//! next task then starts a new burst.
 //!
 //! From level 3, no task runs after a newer one either: a debounced task runs alone in its key, and
 //! its start replaces the older tasks that still wait.
 
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 use core::time::Duration;
 
 use crate::id::{RecordRef, Slot};
 use crate::seeded_bugs::Bug;
-use crate::spec::Debounce;
+use crate::spec::{Debounce, work};
 use crate::state::State;
 use crate::state::changes::Changes;
+use crate::state::index::keys::KeyedRun;
 use crate::state::rows::record::Phase;
 use crate::state::tables::Records;
 use crate::state::view::TaskStatus;
@@ -38,9 +41,10 @@ pub(in crate::state) fn apply_debounce(
     let Some((key, debounce)) = state.records.debounce_of(slot) else {
         return Some(Timestamp::MAX);
     };
-    let (own, overlap) = (state.records.reference(slot), debounce.overlap());
-    let waiting =
-        state.classes.keys.newest(key, overlap).filter(|it| is_debounce_candidate(state, *it));
+    index_debounced(state, slot);
+    let (own, overlap) = (state.records.keyed_run(slot)?, debounce.overlap());
+    let waiting = (state.classes.keys.newest(key, overlap, merged_programs(state, own)))
+        .find(|it| is_debounce_candidate(state, *it));
     if let Some(waiting) = waiting.map(|it| it.slot) {
         if debounce == Debounce::BufferOne {
             return None;
@@ -49,16 +53,24 @@ pub(in crate::state) fn apply_debounce(
         replace_task(state, waiting, changes);
         state.edit(slot).extras(|extras| extras.burst_start = Some(since));
     }
-    state.classes.keys.set_newest(key, overlap, own);
-    index_debounced(state, slot);
+    state.classes.keys.set_newest(own, overlap);
     Some(state.records.debounce_deadline(slot, debounce))
 }
 
-/// Skips the older tasks with the key and policy of a task that is about to start. Upholds S49:
+/// The hashes of the programs that a debounced task is merged with. Upholds S140.
+fn merged_programs(state: &State, task: KeyedRun) -> RangeInclusive<u64> {
+    let is_exact = state.rules().merges_only_same_work() && !Bug::DebounceMergesOtherWork.is_on();
+    match state.classes.keys.debounced_program(task).filter(|_| is_exact) {
+        Some(program) => program..=program,
+        None => 0..=u64::MAX,
+    }
+}
+
+/// Skips the older tasks of the burst of a task that is about to start. Upholds S49:
 /// a retry, or a task that was overtaken in its queue, would overwrite the newer task's effect.
 ///
 /// Several are skipped at once only if tasks that reached `postpone_max` have piled up, and a
-/// newer one overtakes them with another type or priority.
+/// newer one overtakes them with another priority or other labels.
 pub(in crate::state) fn replace_older_tasks(state: &mut State, slot: Slot, changes: &mut Changes) {
     if state.classes.keys.debounced_len() < 2 || !state.rules().replaces_older_debounced() {
         return;
@@ -72,8 +84,10 @@ pub(in crate::state) fn replace_older_tasks(state: &mut State, slot: Slot, chang
             (_, _) => !Bug::DebouncedRetrySurvives.is_on(),
         })
     };
-    let older = state.classes.keys.debounced_before(own).filter(|it| policy(*it) == policy(slot));
-    for older in older.filter(is_outdated).collect::<Vec<_>>() {
+    let programs = merged_programs(state, own);
+    let older = state.classes.keys.debounced_before(own);
+    let older = older.filter(|(it, its)| programs.contains(its) && policy(*it) == policy(slot));
+    for older in older.map(|(older, _)| older).filter(is_outdated).collect::<Vec<_>>() {
         replace_task(state, older, changes);
     }
 }
@@ -88,8 +102,11 @@ fn replace_task(state: &mut State, slot: Slot, changes: &mut Changes) {
 pub(in crate::state) fn index_debounced(state: &mut State, slot: Slot) {
     let is_unfinished = state.records.require(slot).is_some_and(|task| !task.is_done());
     if let Some(run) = state.records.keyed_run(slot).filter(|run| run.is_debounced && is_unfinished)
+        && state.classes.keys.debounced_program(run).is_none()
+        && let Some(own) = state.records.profile_at(slot)
     {
-        state.classes.keys.add_debounced(run);
+        let program = work::program_hash(&own.profile.kind, state.records.payload_of(slot));
+        state.classes.keys.add_debounced(run, program);
     }
 }
 
@@ -126,10 +143,11 @@ pub(in crate::state) fn exempt_from_debounce(state: &mut State, slot: Slot) {
 pub(in crate::state) fn index_debounce_candidate(state: &mut State, slot: Slot) {
     index_debounced(state, slot);
     let task = state.records.reference(slot);
-    if let Some((key, debounce)) = state.records.debounce_of(slot)
+    if let Some((_, debounce)) = state.records.debounce_of(slot)
         && is_debounce_candidate(state, task)
+        && let Some(run) = state.records.keyed_run(slot)
     {
-        state.classes.keys.set_newest(key, debounce.overlap(), task);
+        state.classes.keys.set_newest(run, debounce.overlap());
     }
 }
 
@@ -142,8 +160,10 @@ pub(in crate::state) fn is_debounce_indexed(state: &State, slot: Slot) -> bool {
         return true;
     };
     let keys = &state.classes.keys;
-    let is_newest = keys.newest(key, debounce.overlap()) == Some(task);
-    keys.has_debounced(run) == state.record(task).is_some_and(|it| !it.is_done())
+    let program = keys.debounced_program(run);
+    let is_newest =
+        program.is_some_and(|it| keys.newest(key, debounce.overlap(), it..=it).eq([task]));
+    program.is_some() == state.record(task).is_some_and(|it| !it.is_done())
         && (is_newest || !is_debounce_candidate(state, task))
 }
 

@@ -35,6 +35,8 @@
 //! - A key's starts stay within its rate, even if it has no tasks in between (S112).
 //! - From level 3, a debounced task never runs after a newer one with its key and policy (S49),
 //!   unless it was edited or triggered before its first attempt.
+//! - From level 5, neither a debounce nor a unique key merges tasks that do different work (S140,
+//!   S141).
 //! - A namespace, type and unique key have at most one unfinished task, except after a restore.
 //!
 //! # Example
@@ -70,6 +72,6 @@ pub(super) use self::rate::{
 };
 pub(super) use self::read::{free_in_key, wait_for_key};
 pub(super) use self::unique::{
-    answer_with_holder, check_claim_limit, check_unique_key_is_free, earlier_answer,
+    UniqueSubmit, answer_with_holder, check_claim_limit, check_unique_key_is_free, earlier_answer,
     remove_old_claims, unique_key, update_key_claim,
 };

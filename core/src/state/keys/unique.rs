@@ -10,9 +10,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::id::Slot;
 use crate::limits;
 use crate::seeded_bugs::Bug;
+use crate::spec::work;
 use crate::state::rows::claims::{Claim, ClaimId, key_hash};
 use crate::state::rows::record::flag;
-use crate::state::{Applied, Refusal, State, digest, durable};
+use crate::state::{Applied, Create, Refusal, State, digest, durable};
 
 impl State {
     /// The task behind an [`Applied::Duplicate`] of the entry that was applied last.
@@ -32,18 +33,50 @@ pub(in crate::state) fn unique_key(state: &State, id: &str, profile: u32) -> Opt
     key_hash(digest::seed(state.key), id, &interned.profile)
 }
 
-/// The result for a submit of `id` that another task has answered before.
-pub(in crate::state) fn earlier_answer(state: &State, id: &str, key: u64) -> Option<Applied> {
-    let answer = xxh3_64_with_seed(id.as_bytes(), key);
-    live_claim(state, ClaimId::Answer(answer)).map(|_| Applied::Duplicate { answer })
+/// What a submit must share with a task to be answered with it.
+#[derive(Clone, Copy)]
+pub(in crate::state) struct UniqueSubmit<'a> {
+    id: &'a str,
+    key: u64,
+    command: Option<u64>,
 }
 
-/// Answers a submit of `id` with the task that holds its key. Returns `None` if the key is free.
+impl<'a> UniqueSubmit<'a> {
+    /// Returns `None` for a task without a unique key.
+    pub(in crate::state) fn of(state: &State, create: &Create<'a>, profile: u32) -> Option<Self> {
+        let key = unique_key(state, create.id, profile)?;
+        let kind = &state.records.profile(profile)?.profile.kind;
+        Some(Self { id: create.id, key, command: work::command_hash(kind, create.payload) })
+    }
+
+    fn answer(self) -> u64 {
+        xxh3_64_with_seed(self.id.as_bytes(), self.key)
+    }
+
+    /// Upholds S141. A claim from before level 5 has no command.
+    fn check_command(self, holder: &Claim) -> Result<(), Refusal> {
+        let is_other = holder.command.is_some_and(|held| Some(held) != self.command)
+            && !Bug::UniqueKeyMergesOtherWork.is_on();
+        if is_other { Err(Refusal::UniqueKeyConflict) } else { Ok(()) }
+    }
+}
+
+/// The result for a submit whose id another task has answered before.
+pub(in crate::state) fn earlier_answer(
+    state: &State,
+    submit: UniqueSubmit<'_>,
+) -> Option<Result<Applied, Refusal>> {
+    let answer = submit.answer();
+    let claim = live_claim(state, ClaimId::Answer(answer))?;
+    Some(submit.check_command(claim).map(|()| Applied::Duplicate { answer }))
+}
+
+/// Answers a submit with the task that holds its key. Returns `None` if the key is free.
 pub(in crate::state) fn answer_with_holder(
     state: &mut State,
-    id: &str,
-    key: u64,
+    submit: UniqueSubmit<'_>,
 ) -> Result<Option<Applied>, Refusal> {
+    let key = submit.key;
     let holder = match state.records.unique_holders(key).next() {
         // The caller wants the work done, which a task that is being stopped may not do.
         Some(slot) if is_stopping(state, slot) => return Err(Refusal::UniqueKeyHeld),
@@ -51,8 +84,8 @@ pub(in crate::state) fn answer_with_holder(
         None => live_claim(state, ClaimId::Key(key)).cloned(),
     };
     let Some(holder) = holder else { return Ok(None) };
-    let (answer, until) =
-        (xxh3_64_with_seed(id.as_bytes(), key), state.meta.at + limits::DEDUP_WINDOW);
+    submit.check_command(&holder)?;
+    let (answer, until) = (submit.answer(), state.meta.at + limits::DEDUP_WINDOW);
     state.set_claim(ClaimId::Answer(answer), Some(Claim { until, ..holder }));
     remove_old_claims(state, 1);
     Ok(Some(Applied::Duplicate { answer }))
@@ -114,6 +147,10 @@ fn claim_for(state: &State, slot: Slot, span: Duration) -> Option<Claim> {
         created_at: task.created_at,
         status: state.task_summary(task.reference(slot))?.status,
         until: task.created_at + span,
+        command: state
+            .records
+            .unique_command(slot)
+            .filter(|_| state.rules().merges_only_same_work()),
     })
 }
 

@@ -121,6 +121,12 @@ rules! {
         records_unknown_outcome,
         /// A write that adds entries can end with the start of a step.
         starts_step_after_entries,
+        /// An at-most-once run is not retried after a timeout or a signal.
+        ends_at_most_once_when_killed,
+        /// A manual retry obeys its task's `on_upstream_failure`.
+        applies_upstream_policy_to_retries,
+        /// A debounce or a unique key merges only tasks that do the same work.
+        merges_only_same_work,
     }
 }
 

@@ -32,7 +32,12 @@ pub struct Claim {
     pub status: TaskStatus,
     /// When the claim expires.
     pub until: Timestamp,
+    /// The hash of the task's command, if its type does not name its work. Level 5.
+    pub command: Option<u64>,
 }
+
+/// The flag in a claim's status that says that the hash of a command follows the claim.
+const HAS_COMMAND: u8 = 0x80;
 
 /// The hash of a task's namespace, type and unique key, or `None` if it has no such key.
 pub(crate) fn key_hash(seed: u64, id: &str, profile: &Profile) -> Option<u64> {
@@ -49,18 +54,23 @@ impl Claim {
         out.put_text(&self.task);
         out.put_u64(self.serial);
         out.put_time(self.created_at);
-        out.put_u8(self.status as u8);
+        out.put_u8(self.status as u8 | self.command.map_or(0, |_| HAS_COMMAND));
         out.put_time(self.until);
+        self.command.into_iter().for_each(|command| out.put_u64(command));
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<(ClaimId, Self), DecodeError> {
         let id = if from.flag()? { ClaimId::Answer } else { ClaimId::Key }(from.u64()?);
+        let (task, serial, created_at) = (from.text()?.into(), from.u64()?, from.time()?);
+        let tag = from.u8()?;
         let claim = Self {
-            task: from.text()?.into(),
-            serial: from.u64()?,
-            created_at: from.time()?,
-            status: tags::status(from.u8()?).ok_or(DecodeError::Range("a claim's status"))?,
+            task,
+            serial,
+            created_at,
+            status: tags::status(tag & !HAS_COMMAND)
+                .ok_or(DecodeError::Range("a claim's status"))?,
             until: from.time()?,
+            command: (tag & HAS_COMMAND != 0).then(|| from.u64()).transpose()?,
         };
         Ok((id, claim))
     }

@@ -228,6 +228,8 @@ impl<'a> RecordEditor<'a> {
     pub(crate) fn replace_body(&mut self, body: PackedBody) {
         self.touch();
         self.replace_body_untouched(body);
+        self.record_payload_change();
+        self.records.index_unique(self.slot);
     }
 
     /// Replaces the body, which is a row of its own, without giving the record a change number.
@@ -317,6 +319,7 @@ impl<'a> RecordEditor<'a> {
     pub(crate) fn retain_payload(&mut self, payload: Box<[u8]>, runs: Vec<u32>) {
         let hash = self.records.payload_hash(&payload);
         self.extras(|extras| extras.retained.push(RetainedPayload { payload, hash, runs }));
+        self.record_payload_change();
     }
 
     /// Releases the retained payload of a finished run of a task, unless another run uses it.
@@ -404,6 +407,17 @@ impl<'a> RecordEditor<'a> {
 
     fn touched_serial(&mut self) -> u64 {
         self.record(|record| record.serial).unwrap_or(0)
+    }
+
+    /// Logs the task and its runs, because the destination of an `http` run is in its payload.
+    fn record_payload_change(&mut self) {
+        let series = self.records.series(self.slot);
+        let runs = series.into_iter().flat_map(|series| series.live.values().copied());
+        for slot in runs.chain([self.slot]) {
+            if let Some(class) = self.records.class_at(slot) {
+                self.classes.record_request(class, slot);
+            }
+        }
     }
 
     fn keep_image(&mut self) {

@@ -5,14 +5,14 @@
 //! it, and is added back at the end of the entry. It is hashed twice however often it changes.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::cursor::Put;
 use crate::id::{IndexKey, RecordRef, Serial, Slot};
 use crate::invariant::Assume;
 use crate::seeded_bugs::Bug;
-use crate::spec::Debounce;
+use crate::spec::{Debounce, work};
 use crate::state::digest::{Digest, Sign, seed};
 use crate::state::index::keys::{KeyId, KeyedRun};
 use crate::state::index::profiles::{InternedProfile, Profiles};
@@ -36,9 +36,9 @@ pub(crate) struct Records {
     pub(super) conditions: RunConditionsTable,
     /// Waiting runs by due time. Derived.
     pub(super) timers: TimerHeap,
-    /// The hash of the unique key, the serial and the slot of each unfinished task with one.
-    /// Derived.
-    unique: BTreeSet<(u64, Serial, Slot)>,
+    /// The hash of the unique key, the serial and the slot of each unfinished task with one,
+    /// and the hash of its command. Derived.
+    unique: BTreeMap<(u64, Serial, Slot), Option<u64>>,
     seed: u64,
     pub(super) digest: Digest,
     /// The slots that the current entry has touched. Empty between entries.
@@ -81,7 +81,7 @@ impl Records {
             extras,
             conditions,
             timers,
-            unique: BTreeSet::new(),
+            unique: BTreeMap::new(),
             seed: seed(key),
             digest: Digest::new(key),
             touched,
@@ -276,14 +276,26 @@ impl Records {
     /// The unfinished tasks with this unique key, oldest first. Only a restore can leave several.
     pub(crate) fn unique_holders(&self, key: u64) -> impl Iterator<Item = Slot> + '_ {
         let all = (key, Serial(0), Slot(0))..=(key, Serial(u64::MAX), Slot::NONE);
-        self.unique.range(all).map(|(_, _, slot)| *slot)
+        self.unique.range(all).map(|((_, _, slot), _)| *slot)
+    }
+
+    /// The hash of the command of a task with a unique key. The index has that of an unfinished
+    /// task, so that a small submit cannot make a node parse 1 MiB.
+    pub(crate) fn unique_command(&self, slot: Slot) -> Option<u64> {
+        let entry = (self.unique_key_at(slot)?, Serial(self.get(slot)?.serial), slot);
+        self.unique.get(&entry).copied().unwrap_or_else(|| self.command_hash(slot))
+    }
+
+    fn command_hash(&self, slot: Slot) -> Option<u64> {
+        work::command_hash(&self.profile_at(slot)?.profile.kind, self.payload_of(slot))
     }
 
     pub(crate) fn unique_len(&self) -> usize {
         self.unique.len()
     }
 
-    /// Updates the index of unique keys for a record that is new, has finished or runs again.
+    /// Updates the index of unique keys for a record that is new or edited, has finished or runs
+    /// again.
     #[inline]
     pub(super) fn index_unique(&mut self, slot: Slot) {
         if !self.profiles.are_plain()
@@ -292,7 +304,7 @@ impl Records {
             let entry = (key, Serial(task.serial), slot);
             match task.is_done() {
                 true => self.unique.remove(&entry),
-                false => self.unique.insert(entry),
+                false => self.unique.insert(entry, self.command_hash(slot)),
             };
         }
     }

@@ -12,7 +12,7 @@
 //! | When | Function |
 //! |---|---|
 //! | A task is submitted | `resolve_upstreams`, `hold_for_upstreams` |
-//! | A task is run again | `resolve_upstreams_for_rerun`, `hold_for_upstreams` |
+//! | A task is run again | `check_upstreams_exist`, `resolve_upstreams_for_rerun`, `hold_for_upstreams` |
 //! | The command `Begin` | `begin` |
 //! | A run's alarm is set | `has_started_step` |
 //! | A run's alarm is due | `advance` if it has an open attempt, or else `check_upstreams` |
@@ -53,6 +53,6 @@ mod upstreams;
 pub(super) use self::read::{graph, upstreams_of, wait_for_upstream};
 pub(super) use self::steps::{advance, begin, has_started_step};
 pub(super) use self::upstreams::{
-    check_upstreams, hold_for_upstreams, resolve_upstream, resolve_upstreams,
-    resolve_upstreams_for_rerun, run_finished, upstream_ids,
+    check_upstreams, check_upstreams_exist, hold_for_upstreams, resolve_upstream,
+    resolve_upstreams, resolve_upstreams_for_rerun, run_finished, upstream_ids,
 };

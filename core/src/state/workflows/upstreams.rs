@@ -7,13 +7,14 @@ use crate::cursor::Cursor;
 use crate::id::{Slot, Token};
 use crate::invariant::Assume;
 use crate::limits;
+use crate::seeded_bugs::Bug;
 use crate::spec::workflows::upstream::read_archived_upstreams;
-use crate::spec::{ArchivedUpstreams, UpstreamOutcome, UpstreamResult};
+use crate::spec::{ArchivedUpstreams, OnFailure, UpstreamOutcome, UpstreamResult};
 use crate::state::changes::Changes;
 use crate::state::rows::record::{Phase, flag};
 use crate::state::rows::run_conditions::{Dependency, FinishReason};
-use crate::state::view::TaskStatus;
-use crate::state::{Refusal, State};
+use crate::state::view::{RunCause, RunView, TaskStatus};
+use crate::state::{Refusal, Rerun, RerunKind, State};
 
 /// The longest excerpt of a step's error that its workflow run keeps.
 const REASON_BYTES_MAX: usize = 100;
@@ -45,6 +46,28 @@ pub(in crate::state) fn resolve_upstreams_for_rerun(
     upstream_ids(state, profile)
         .filter_map(|id| resolve_upstream(state, id, &archived).ok())
         .collect()
+}
+
+/// Refuses a retry whose failure policy needs the outcome of an upstream task that no longer exists
+/// (S139). If the task's latest run has started, that outcome has already let it run.
+pub(in crate::state) fn check_upstreams_exist(
+    state: &State,
+    profile: u32,
+    latest: Option<&RunView>,
+    rerun: &Rerun<'_>,
+) -> Result<(), Refusal> {
+    let Some(own) = state.records.profile(profile).map(|it| it.profile.conditions()) else {
+        return Ok(());
+    };
+    if !state.rules().applies_upstream_policy_to_retries()
+        || rerun.kind == RerunKind::Trigger
+        || own.on_failure == OnFailure::Run
+        || latest.is_some_and(|run| run.attempts > 0)
+    {
+        return Ok(());
+    }
+    let known = resolve_upstreams_for_rerun(state, profile, rerun.archived_upstreams);
+    if known.len() == own.after.len() { Ok(()) } else { Err(Refusal::UpstreamUnknown) }
 }
 
 pub(in crate::state) fn upstream_ids(state: &State, profile: u32) -> impl Iterator<Item = &str> {
@@ -89,7 +112,7 @@ pub(in crate::state) fn hold_for_upstreams(
 }
 
 /// Once all upstream tasks have finished, releases the run or finishes it according to its
-/// failure policy. A manual run is always released.
+/// failure policy. A triggered run is always released (S139).
 pub(in crate::state) fn check_upstreams(state: &mut State, slot: Slot, changes: &mut Changes) {
     let Some(conditions) =
         state.records.conditions(slot).filter(|conditions| conditions.head.waits)
@@ -102,12 +125,24 @@ pub(in crate::state) fn check_upstreams(state: &mut State, slot: Slot, changes: 
         return;
     };
     let Some(run) = state.records.require(slot) else { return };
-    let own = state.records.profile(run.profile).filter(|_| !run.has(flag::RUN));
-    let held = run.phase == Phase::Held;
-    if let Some(fate) = own.and_then(|own| {
-        own.profile.conditions().on_failure.outcome_without_running(fates.into_iter())
-    }) {
-        return state.finish_with_reason(slot, fate.into(), FinishReason::of(fate), changes);
+    let (held, is_first) = (run.phase == Phase::Held, !run.has(flag::RUN));
+    let obeys = is_first
+        || run.body.run_head().cause == RunCause::Retry
+            && state.records.ending(slot).is_none()
+            && state.rules().applies_upstream_policy_to_retries()
+            && !Bug::RetryIgnoresUpstream.is_on();
+    let own = state.records.profile(run.profile).map(|it| it.profile.conditions());
+    // The failure that a retried cleanup is for can be that of a task that no longer exists.
+    let own = own.filter(|own| {
+        obeys && (is_first || own.on_failure != OnFailure::Only || fates.len() == own.after.len())
+    });
+    if let Some(fate) = own.and_then(|it| it.on_failure.outcome_without_running(fates.into_iter()))
+    {
+        // A retry that never starts must not compensate the earlier run whose journal it reuses.
+        state.touch_run(slot);
+        state.edit(slot).unlink();
+        state.edit(slot).conditions_head(|head| head.finish_reason = Some(FinishReason::of(fate)));
+        return state.finish_now(slot, fate.into(), changes);
     }
     state.edit(slot).conditions_head(|head| head.waits = false);
     if held {
@@ -126,7 +161,9 @@ pub(in crate::state) fn run_finished(
     let parent = state.records.parent_of(slot);
     let task = parent.unwrap_or_else(|| state.records.reference(slot));
     // A skipped fire time does not resolve a dependency on the schedule.
-    let counts = parent.is_none() || status != TaskStatus::Skipped;
+    let counts = parent.is_none()
+        || status != TaskStatus::Skipped
+        || state.records.conditions(slot).is_some_and(|it| it.head.finish_reason.is_some());
     if let Some(runs) =
         state.records.all_conditions().dependents(task.serial).filter(|_| counts).cloned()
         && let Some(end) = outcome_for_dependents(state, slot)
@@ -179,7 +216,11 @@ fn outcome_for_dependents(state: &State, slot: Slot) -> Option<UpstreamResult> {
     let Phase::Done(status) = record.phase else { return None };
     let reason =
         state.records.conditions(slot).and_then(|conditions| conditions.head.finish_reason);
-    let fate: UpstreamOutcome = status.fate(reason.map_or("", FinishReason::code))?;
+    // A task with several runs was not needed if its last one was not.
+    let last_run = state.records.series(slot).and_then(|series| series.last_run.as_ref());
+    let last_run = last_run.filter(|_| state.rules().applies_upstream_policy_to_retries());
+    let code = reason.map(FinishReason::code).or(last_run.map(|run| &*run.reason));
+    let fate: UpstreamOutcome = status.fate(code.unwrap_or_default())?;
     let token = match state.records.series(slot) {
         Some(schedule) => schedule.last_run.as_ref().and_then(|run| run.token),
         None => Some(Token(record.last_token)).filter(|token| token.0 > 0),

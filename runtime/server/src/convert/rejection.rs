@@ -18,6 +18,15 @@ pub fn rejected(rejection: Rejection) -> ApiError {
                      or delete that task, or use another id"
             ),
         ),
+        Rejection::UniqueKeyConflict => {
+            let detail = "a task with another command, URL or steps holds this key";
+            let hint = "put the kind of work into the key, as in `invoice:7`, or wait until the \
+                        key is free";
+            let mut error =
+                ApiError::new(Code::AlreadyExists, Reason::IdConflict, format!("unique: {detail}"));
+            error.0.errors = ApiError::invalid("unique", detail, hint).0.errors;
+            error
+        }
         Rejection::RequestReused => ApiError::new(
             Code::AlreadyExists,
             Reason::IdempotencyKeyReused,

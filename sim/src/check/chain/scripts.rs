@@ -3,6 +3,7 @@
 //! limits, times that coincide exactly, hours of idleness, and history rows that no node writes.
 
 mod capacity;
+mod defaults;
 mod lifecycles;
 mod restores;
 
@@ -28,13 +29,14 @@ const REGISTER: Command =
     Command::RegisterInstance { instance: WORKER, name: "w", lease_ms: 20_000 };
 
 /// Applies an entry for each line `second: commands => answer if fact,`. The answer is that to the
-/// last command, and no other command may be refused.
+/// last command, and no other command may be refused. `it as "ID"` names another invariant than S67.
 macro_rules! script {
-    ($it:ident, $($second:literal: $commands:expr => $answer:pat $(if $fact:expr)?,)+) => {$(
+    ($it:ident, $($lines:tt)+) => { script! { $it as "S67", $($lines)+ } };
+    ($it:ident as $id:literal, $($second:literal: $commands:expr => $answer:pat $(if $fact:expr)?,)+) => {$(
         let commands = Vec::from_iter($commands);
         let answer = $it.apply($second, &commands)?;
         let line = stringify!($second: $commands => $answer $(if $fact)?);
-        $crate::check::hold!("S67", matches!(answer, $answer $(if $fact)?), "{answer:?} in {line}");
+        $crate::check::hold!($id, matches!(answer, $answer $(if $fact)?), "{answer:?} in {line}");
     )+};
 }
 use script;
@@ -42,7 +44,8 @@ use script;
 /// Runs the short scripts, and the long script and the restores that `seed` selects.
 pub fn run(seed: u64, mut profile: Profile) -> Verdict {
     (profile.queue, profile.retry.max_retries) = ("team/q".into(), 0);
-    let scripts = lifecycles::SCRIPTS.into_iter().chain([restores::invalid_rows as Script]);
+    let scripts = lifecycles::SCRIPTS.into_iter().chain(defaults::SCRIPTS);
+    let scripts = scripts.chain([restores::invalid_rows as Script]);
     for script in scripts.chain([capacity::SCRIPTS[seed as usize % capacity::SCRIPTS.len()]]) {
         script(&mut Bench::new(&profile)?)?;
     }

@@ -149,11 +149,13 @@ impl Ledger {
             record.id,
             close.outcome
         );
+        let is_final = policy::must_not_repeat(record, close, entry.level);
+        hold!("S138", !(is_final && retried), "{} is retried after {close:?}", record.id);
         let (least, most) = policy::backoff_range(record, close);
         // The ledger does not know the backoff's jitter. Where that decides, either answer is
         // accepted.
         let next = entry.at.plus_micros(if retried { least } else { most });
-        let wanted = policy::is_retried(record, close);
+        let wanted = policy::is_retried(record, close, entry.level);
         let given_up = wanted && (unknown || record.deadline().is_some_and(|end| end <= next));
         let expected = wanted && !given_up;
         hold!(
@@ -169,7 +171,7 @@ impl Ledger {
             record.cancelled,
             record.profile.retry
         );
-        let failed = given_up || policy::fails(record, close);
+        let failed = given_up || policy::fails(record, close, entry.level);
         let is_loss = retried && policy::lost_retries(record, close).is_some();
         record.flow.losses += u32::from(is_loss);
         if close.outcome == AttemptOutcome::Interrupted || is_loss {

@@ -36,6 +36,8 @@ pub(super) struct ConditionState {
     pub(super) checkpoints: Vec<Vec<u8>>,
     /// The serials of its upstream tasks, each with its outcome once it has finished.
     pub(super) upstreams: Vec<(u64, Option<PassedOutcome>)>,
+    /// A retry whose upstream tasks finished below level 5, where their failure did not end it.
+    pub(super) is_released: bool,
     /// The outcome that downstream tasks and steps receive.
     pub(super) outcome: PassedOutcome,
     /// The serial of the workflow run, if this is a step.
@@ -132,6 +134,8 @@ impl Ledger {
         state: &State,
         changes: &Changes,
     ) -> Result<Vec<LedgerEvent>, Violation> {
+        self.level = state.level();
+        self.release_retries_below_level_5();
         self.expect_hooks_of_skipped_fires();
         self.check_quotas(state, changes)?;
         // A row can show that a queue timeout has expired.
@@ -354,10 +358,15 @@ impl Ledger {
             self.records.entry(serial).and_modify(|run| run.visible.reason = reason.into());
         }
         if end == FinalStatus::Skipped {
-            self.touched.skipped.insert(serial);
+            self.touched.skipped.insert(self.task_of(serial));
             self.skipped_by_upstreams(serial);
         }
-        if self.conclude(serial, end) {
+        // S139: a run that its upstream tasks end has done nothing to compensate.
+        let is_unstarted = meaning == LedgerEvent::FinishedByUpstream;
+        if is_unstarted {
+            self.end(serial, end, at);
+        }
+        if is_unstarted || self.conclude(serial, end) {
             self.count_failures(serial, end == FinalStatus::Succeeded, end == FinalStatus::Failed);
         }
         self.journals.observed.push(meaning);

@@ -27,7 +27,7 @@ impl Ledger {
         let Ok(profile) = entry.bytes.profile(create.profile) else {
             return Err(Violation::new("S8", format!("entry {} lacks a profile", entry.index)));
         };
-        if let Some(meaning) = self.s111_submit_meets_the_holder(create.id, &profile, answer)? {
+        if let Some(meaning) = self.s111_submit_meets_the_holder(create, &profile, answer)? {
             return Ok(meaning);
         }
         let said =

@@ -1,7 +1,10 @@
 //! Models debounce (S35): which task of a burst with one concurrency key runs, and by when, and
 //! that none runs after a newer one (S49). It scans all unfinished tasks instead of keeping an index.
 
-use dtask_core::spec::{Debounce, Overlap};
+use std::collections::BTreeSet;
+
+use dtask_core::spec::workflows::steps;
+use dtask_core::spec::{Debounce, Overlap, Profile};
 use dtask_core::time::Timestamp;
 
 use super::{FinalStatus, Ledger, LedgerRecord, RecordKind};
@@ -37,6 +40,7 @@ impl Ledger {
         let new = new.clone();
         let others = self.unfinished().filter(|(other, _)| *other != serial);
         let met = others.filter(|(_, other)| other.is_debounced_by(&new, at));
+        let met = met.filter(|(_, other)| self.may_merge(other, &new));
         let met: Vec<(u64, Timestamp)> =
             met.map(|(other, task)| (other, task.burst.since)).collect();
         self.touched.tasks.insert(serial);
@@ -73,10 +77,24 @@ impl Ledger {
             let is_wanted = task.is_pinned() && task.began.is_none();
             *other < serial && task.burst_name() == Some(burst) && !is_wanted
         });
+        let older = older.filter(|(_, task)| self.may_merge(task, new));
         for other in older.map(|(other, _)| other).collect::<Vec<_>>() {
             self.skip(other, self.at);
         }
         Ok(())
+    }
+
+    /// S140: from level 5, only tasks that do the same work are merged.
+    fn may_merge(&self, one: &LedgerRecord, other: &LedgerRecord) -> bool {
+        let [one, other] = [one, other].map(|it| self.work_of(&it.profile, it.payload_hash));
+        one == other || !self.is_at_level_5()
+    }
+
+    /// The types of a task and of its steps. No simulated task is a command or an HTTP request.
+    pub(super) fn work_of<'a>(&'a self, task: &'a Profile, payload: u64) -> BTreeSet<&'a str> {
+        let steps = self.flows.tables.get(&payload).filter(|_| *task.kind == *steps::KIND);
+        let steps = steps.into_iter().flatten().map(|step| &step.work.profile);
+        steps.chain([task]).map(|it| &*it.kind).collect()
     }
 
     /// Whether a debounced task with the run's concurrency key is running.

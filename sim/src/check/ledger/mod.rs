@@ -101,6 +101,10 @@ pub struct Ledger {
     next_dedup_number: u64,
     newest_token: Token,
     at: Timestamp,
+    /// The feature level of the current command or, after the last command, of the state.
+    level: u32,
+    /// The time of the latest entry with a command below level 5.
+    below_level_5_at: Timestamp,
     /// The index of the current entry.
     index: u64,
     open_by_instance: BTreeMap<InstanceId, u32>,
@@ -196,6 +200,10 @@ impl Ledger {
         command: &Command<'_>,
         answer: Applied,
     ) -> Result<LedgerEvent, Violation> {
+        self.level = entry.level;
+        if !self.is_at_level_5() {
+            self.below_level_5_at = entry.at;
+        }
         self.expect_hooks_of_skipped_fires();
         match command {
             Command::Create(create) => self.remember_table(create.payload),
@@ -335,6 +343,10 @@ impl Ledger {
             );
         }
         Ok(())
+    }
+
+    const fn is_at_level_5(&self) -> bool {
+        self.level >= dtask_core::member::LEVEL_5
     }
 
     /// The serial of a run's task. A task is its own.

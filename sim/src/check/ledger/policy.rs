@@ -15,7 +15,10 @@ pub(super) fn lost_retries(record: &LedgerRecord, close: &Close<'_>) -> Option<u
 }
 
 /// Whether a retry is left for the attempt that `close` ends.
-fn has_retry_left(record: &LedgerRecord, close: &Close<'_>) -> bool {
+fn has_retry_left(record: &LedgerRecord, close: &Close<'_>, level: u32) -> bool {
+    if must_not_repeat(record, close, level) {
+        return false;
+    }
     match lost_retries(record, close) {
         Some(max) => record.flow.losses < max,
         None => record.counted <= u32::from(record.profile.retry.max_retries),
@@ -23,9 +26,9 @@ fn has_retry_left(record: &LedgerRecord, close: &Close<'_>) -> bool {
 }
 
 /// Whether the retry policy calls for another attempt after `close`.
-pub(super) fn is_retried(record: &LedgerRecord, close: &Close<'_>) -> bool {
+pub(super) fn is_retried(record: &LedgerRecord, close: &Close<'_>, level: u32) -> bool {
     let retry = &record.profile.retry;
-    let left = has_retry_left(record, close);
+    let left = has_retry_left(record, close, level);
     let is_fatal_exit = close.exit_code.is_some_and(|code| retry.no_retry_exit.contains(&code));
     let wanted = match close.outcome {
         AttemptOutcome::Succeeded | AttemptOutcome::Cancelled => false,
@@ -38,9 +41,9 @@ pub(super) fn is_retried(record: &LedgerRecord, close: &Close<'_>) -> bool {
 
 /// Whether `close` fails the run. A failure that is final by itself stays a failure even if the run
 /// was cancelled.
-pub(super) fn fails(record: &LedgerRecord, close: &Close<'_>) -> bool {
+pub(super) fn fails(record: &LedgerRecord, close: &Close<'_>, level: u32) -> bool {
     let retry = &record.profile.retry;
-    let spent = !has_retry_left(record, close);
+    let spent = !has_retry_left(record, close, level);
     let is_fatal_exit = close.exit_code.is_some_and(|code| retry.no_retry_exit.contains(&code));
     match close.outcome {
         AttemptOutcome::Failed => spent || is_fatal_exit || !close.retryable,
@@ -56,6 +59,15 @@ pub(super) fn is_broken_off(close: &Close<'_>) -> bool {
     let was_working = close.started_at.is_some() && close.again_after_ms.is_none();
     close.outcome == AttemptOutcome::Lost
         || close.outcome == AttemptOutcome::Interrupted && was_working
+}
+
+/// S138: whether a timeout or a signal has ended an attempt of an at-most-once run, at level 5.
+pub(super) fn must_not_repeat(record: &LedgerRecord, close: &Close<'_>, level: u32) -> bool {
+    let is_killed = matches!(
+        (close.outcome, close.exit_code),
+        (AttemptOutcome::TimedOut, _) | (AttemptOutcome::Failed, Some(..0 | 129..193))
+    );
+    is_killed && record.profile.conditions().at_most_once && level >= dtask_core::member::LEVEL_5
 }
 
 /// S115: the exact delay that a failed attempt has chosen, which replaces the backoff.

@@ -212,8 +212,8 @@ impl Ledger {
             Refusal::UpstreamUnknown => profile.conditions().after.iter().any(|id| is_unknown(id)),
             Refusal::TooManyDependents => self.flows.watched.len() >= limits::DEPENDENTS_MAX,
             Refusal::NamespaceFull => self.may_be_over_quota(&profile.queue),
-            // S111 checks this reason.
-            Refusal::UniqueKeyHeld => true,
+            // S111 and S141 check these reasons.
+            Refusal::UniqueKeyHeld | Refusal::UniqueKeyConflict => true,
             Refusal::UniqueKeysFull => {
                 profile.conditions().unique_for_ms.is_some()
                     && self.claimed_keys() as u64 >= self.defaults.settings.quotas.live_tasks_max
@@ -291,6 +291,15 @@ impl Ledger {
             RerunKind::RetryLatest => RunNumber(self.run_count(serial)),
             RerunKind::Retry(run) => run,
         };
+        // S139: a finished upstream task may have left memory.
+        let own = task.profile.conditions();
+        let may_be_gone = |id| self.find(id).is_none_or(|(_, it)| it.done.is_some() || it.deleted);
+        let may_lack_upstream = own.after.iter().any(|id| may_be_gone(id));
+        let latest = self.numbered_run(task, self.run_count(serial));
+        let needs_outcomes = self.is_at_level_5()
+            && own.on_failure != dtask_core::spec::OnFailure::Run
+            && latest.is_none_or(|run| run.attempts == 0);
+        reasons.may(Refusal::UpstreamUnknown, needs_outcomes && may_lack_upstream);
         let has_ended = self.has_finished(serial, repeated);
         reasons.must(Refusal::NoSuchRun, has_ended.is_none());
         reasons.must(Refusal::Running, has_ended == Some(false));

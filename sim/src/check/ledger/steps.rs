@@ -229,8 +229,8 @@ impl Ledger {
         let stays =
             upstreams_good(run).is_none_or(|good| good.into_iter().any(|good| runs(rule, good)));
         hold!(
-            "S36",
-            stays || !run.former_profiles.is_empty(),
+            if run.is_retry { "S139" } else { "S36" },
+            stays || !run.former_profiles.is_empty() || run.flow.is_released,
             "{} goes on behind {:?}",
             run.id,
             run.flow.upstreams
@@ -255,8 +255,18 @@ impl Ledger {
         let rule = run.profile.conditions().on_failure;
         let end = if rule == OnFailure::Fail { TaskStatus::Failed } else { TaskStatus::Skipped };
         status == end
+            && (!run.is_retry || self.is_at_level_5())
             && upstreams_good(run)
                 .is_some_and(|good| good.into_iter().any(|good| !runs(rule, good)))
+    }
+
+    pub(super) fn release_retries_below_level_5(&mut self) {
+        if !self.is_at_level_5() {
+            for serial in &self.flows.watched {
+                let Some(run) = self.records.get_mut(serial) else { continue };
+                run.flow.is_released = run.is_retry && !run.awaits_upstream();
+            }
+        }
     }
 
     /// A cleanup task that was not needed counts as a success.
@@ -445,7 +455,7 @@ impl Ledger {
 /// Whether all upstream tasks succeeded, in the worst and the best case. `None` if they do not
 /// decide about this run yet.
 fn upstreams_good(run: &LedgerRecord) -> Option<[bool; 2]> {
-    let judged = matches!(run.kind, RecordKind::OneOff)
+    let judged = (matches!(run.kind, RecordKind::OneOff) || run.is_retry && run.ending().is_none())
         && !run.flow.upstreams.is_empty()
         && !run.awaits_upstream();
     let ends = || run.flow.upstreams.iter().filter_map(|(_, end)| end.as_ref());

@@ -40,7 +40,7 @@ impl Ledger {
             self.last_finished = serial;
             return self.notify_downstream(serial, &outcome);
         };
-        if end != FinalStatus::Skipped {
+        if end != FinalStatus::Skipped || self.records[&parent].recurrence().is_none() {
             self.notify_downstream(parent, &outcome);
         }
         match self.records.get_mut(&parent) {

@@ -7,8 +7,9 @@ use std::time::Duration;
 use dtask_core::api::Accepted;
 use dtask_core::limits::DEDUP_WINDOW;
 use dtask_core::spec::{NewTask, Profile};
-use dtask_core::state::{Applied, Refusal, State};
+use dtask_core::state::{Applied, Create, Refusal, State};
 use dtask_core::time::Timestamp;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::namespace;
 use super::{Ledger, LedgerEvent};
@@ -93,12 +94,13 @@ impl Ledger {
     /// S111 for a submit, before the ledger applies it. Returns an event if another task answered.
     pub(super) fn s111_submit_meets_the_holder(
         &mut self,
-        id: &str,
+        create: &Create<'_>,
         profile: &Profile,
         answer: Applied,
     ) -> Result<Option<LedgerEvent>, Violation> {
         use Holder::{Answered, Finished, Stopping, Unfinished};
-        use Refusal::{Deleted, Evicted, Forgotten, IdConflict, UniqueKeyHeld};
+        use Refusal::{Deleted, Evicted, Forgotten, IdConflict, UniqueKeyConflict, UniqueKeyHeld};
+        let id = create.id;
         let (holder, key) = (self.holder_for(id, profile), unique_key(id, profile));
         let is_id_taken = || self.find(id).is_some_and(|(_, it)| it.done.is_none() && !it.deleted);
         let is_right = match (answer, holder) {
@@ -108,10 +110,15 @@ impl Ledger {
             (Applied::Repeated { .. } | Applied::Refused(IdConflict | Deleted), _) => true,
             (Applied::Refused(Evicted | Forgotten), _) => !matches!(holder, Some(Answered(_))),
             (Applied::Refused(UniqueKeyHeld), _) => matches!(holder, Some(Stopping(_))),
+            (Applied::Refused(UniqueKeyConflict), None | Some(Stopping(_))) => false,
+            (Applied::Refused(UniqueKeyConflict), Some(_)) => true,
             _ => holder.is_none(),
         };
         hold!("S111", is_right, "{id} is answered {answer:?}, but {key:?} has {holder:?}");
         let Some(key) = key else { return Ok(None) };
+        if let Some(holder) = holder {
+            self.s141_holder_does_the_same_work(create, profile, holder, answer)?;
+        }
         match (answer, holder) {
             (Applied::Created { task, .. }, _) => {
                 self.unique.tasks.entry(key).or_default().push(task.serial.0);
@@ -127,6 +134,36 @@ impl Ledger {
         }
         let is_met = matches!(answer, Applied::Duplicate { .. } | Applied::Refused(UniqueKeyHeld));
         Ok(holder.filter(|_| is_met).map(LedgerEvent::MetHolder))
+    }
+
+    /// S141: from level 5, a submit is a conflict exactly if the key's holder does other work.
+    fn s141_holder_does_the_same_work(
+        &self,
+        create: &Create<'_>,
+        profile: &Profile,
+        holder: Holder,
+        answer: Applied,
+    ) -> Verdict {
+        use Holder::{Answered, Finished, Stopping, Unfinished};
+        let (Answered(serial) | Unfinished(serial) | Stopping(serial) | Finished(serial)) = holder;
+        let task = &self.records[&serial];
+        let is_same = self.work_of(&task.profile, task.payload_hash)
+            == self.work_of(profile, xxh3_64(create.payload));
+        // A claim has the work that its task had at the time, and none from before level 5.
+        let may_be_outdated = matches!(holder, Answered(_)) && task.revision > 1;
+        let may_be_unknown =
+            !matches!(holder, Unfinished(_)) && task.created_at() <= self.below_level_5_at;
+        let is_right = match answer {
+            Applied::Duplicate { .. } => {
+                is_same || !self.is_at_level_5() || may_be_outdated || may_be_unknown
+            }
+            Applied::Refused(Refusal::UniqueKeyConflict) => {
+                self.is_at_level_5() && (!is_same || may_be_outdated)
+            }
+            _ => true,
+        };
+        hold!("S141", is_right, "{} is answered {answer:?} for {holder:?}", create.id);
+        Ok(())
     }
 
     /// S111: a finished task runs again only while no other task with its key is unfinished.

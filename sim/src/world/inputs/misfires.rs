@@ -1,4 +1,4 @@
-//! S15 for outages that are longer than a simulation, of up to 450 periods.
+//! S15 and S142 for outages that are longer than a simulation.
 
 use dtask_core::rng::Rng;
 use dtask_core::spec::schedule::{ParsedRule, decide};
@@ -34,5 +34,22 @@ pub(super) fn s15_missed_times_follow_the_policy(rng: &mut Rng) -> Verdict {
     let is_right = found.iter().copied().eq((0..=last).filter(runs).map(time))
         && (count, next) == (last + 1, (now < end).then(|| time(now + 1)));
     hold!("S15", is_right, "after {now} periods, {own:?} counts {count} and runs {found:?}");
+    Ok(())
+}
+
+/// By default, the latest missed fire time runs however long the outage was.
+pub(super) fn s142_latest_missed_time_runs_by_default(rng: &mut Rng) -> Verdict {
+    const DAY: i64 = 86_400;
+    let (period, periods) = (pick(rng, &[7, 31, 366]), rng.below(5) as i64);
+    let time = |days: i64| Timestamp::from_seconds(1_800_000_000 + days * DAY);
+    let now = time(periods * period + rng.below(period as u64) as i64);
+    let every_ms = Some(period * DAY * 1_000);
+    let draft = TaskDraft { id: "a", kind: "a", every_ms, ..<_>::default() };
+    let Ok(Schedule::Recurring(own)) = draft.check().map(|it| it.schedule) else { unreachable!() };
+    let rule = ParsedRule::new(&own.rule).expect("the rule is valid");
+    let decided = |due: Option<_>| Some(decide(&own, &rule, due.filter(|due| *due <= now)?, now));
+    let decisions = std::iter::successors(decided(Some(time(0))), |last| decided(last.next));
+    let found = Vec::from_iter(decisions.filter(|it| !it.skip).map(|it| it.fire_time));
+    hold!("S142", found == [time(periods * period)], "at {now}, {own:?} runs {found:?}");
     Ok(())
 }

@@ -14,7 +14,7 @@ use dtask_core::rng::Rng;
 
 use crate::check::Verdict;
 
-/// Checks S15, S65, S80, S118 and S136 on the input that `seed` draws.
+/// Checks S15, S65, S80, S118, S136 and S142 on the input that `seed` draws.
 pub(super) fn run(seed: u64) -> Verdict {
     let rng = &mut Rng::new(seed).fork("inputs");
     cases::s65_cases_are_accepted_or_refused(rng)?;
@@ -22,6 +22,7 @@ pub(super) fn run(seed: u64) -> Verdict {
         cron::s15_expression_means_its_values(rng)?;
         misfires::s15_missed_times_follow_the_policy(rng)?;
     }
+    misfires::s142_latest_missed_time_runs_by_default(&mut Rng::new(seed).fork("outage"))?;
     archives::s80_released_directory_opens(rng)?;
     (0..4).try_for_each(|_| calendars::s65_ranges_mean_their_days(rng))?;
     (0..64).try_for_each(|_| edited_code::s118_edits_are_noticed(rng))?;
