@@ -97,7 +97,10 @@ fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
         Ok(ureq::post(url).send_json(json!({ "tasks": tasks }))?.body_mut().read_to_string()?)
     };
     let payload = "x".repeat(600_000);
-    let task = |n| json!({"id": format!("my-shop/{n}"), "type": "t", "payload": payload});
+    let task = |n| {
+        let id = format!("my-shop/{n}");
+        json!({"id": id, "queue": "my-shop/default", "type": "t", "payload": payload})
+    };
     let said = submit((0..3).map(task).collect())?;
     let refusal = "quota of 1 MiB, the setting namespace_quotas.my-shop";
     ensure!(said.matches(refusal).count() == 1, "{said:.2000}");

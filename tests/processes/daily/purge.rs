@@ -251,7 +251,7 @@ fn deleted_schedule_comes_back_with_all_its_settings() -> Result<()> {
                 "cron_expr": "0 6 29 2 *", "timezone": "Europe/Paris", "tags": {"team": "no"},
                 "payload": {"to": ["a", 1.5, null]}, "priority": 9, "notify": {"failure": "secret:ops"},
             },
-            {"id": "shop/flow", "every": "24h", "steps": [
+            {"id": "shop/flow", "queue": "shop/default", "every": "24h", "steps": [
                 {"name": "a", "type": "x", "payload": "12:30"},
                 {"name": "b", "type": "y", "after": ["a"], "queue": "q"},
             ]},

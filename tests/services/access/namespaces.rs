@@ -236,7 +236,7 @@ fn administrator(secured: &SecuredCluster) -> Result<()> {
     secured
         .line(&key, &format!("apply -f {folder}/all/shop2%2Fnightly.yaml --dry-run --exit-code"))?;
     // A qualified id names a different task outside the namespace, and the same task inside it.
-    let moved = "{id: shop/moved, type: whose, every: 1h}";
+    let moved = "{id: shop/moved, queue: shop/default, type: whose, every: 1h}";
     std::fs::write(format!("{folder}/moved.yaml"), moved)?;
     secured.line(&key, "submit whose --id moved --every 1h --owner mover")?;
     let apply = format!("apply -f {folder}/moved.yaml --owner mover --prune");

@@ -39,6 +39,13 @@ pub(crate) fn fields(task: &v1::TaskSpec) -> Result<Map<String, Value>, ApiError
         baseline[field] = Value::Null;
     }
     let task = view(task.clone())?;
+    if !matches!(task.misfire(), v1::Misfire::Unspecified | v1::Misfire::FireOnce) {
+        baseline["catch_up"] = duration::format(defaults::CATCH_UP_MS as i64).into();
+    }
+    // An id with a namespace is accepted only if the queue names that namespace too.
+    if task.id.contains('/') {
+        baseline["queue"] = Value::Null;
+    }
     let mut actual = diff::values(&task)?;
     round_trip::keep_null_payloads(&task, &mut actual);
     baseline["steps"] = json!([]);

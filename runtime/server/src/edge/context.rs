@@ -13,6 +13,8 @@ use super::quota::ConnectionQuota;
 
 /// The gRPC metadata key that marks a request as forwarded by another node.
 pub const FORWARDED: &str = "dtask-forwarded";
+/// The gRPC metadata key with which a forwarding node says that the request named no namespace.
+pub(crate) const NO_NAMESPACE: &str = "dtask-no-namespace";
 /// The gRPC metadata key under which a forwarding node names the original caller.
 pub(super) const CALLER_HEADER: &str = "dtask-caller";
 /// The gRPC metadata key under which a forwarding node numbers the original caller's connection.
@@ -37,6 +39,8 @@ pub struct RequestContext {
     /// Another node forwarded the request, so it must not be forwarded again (P3.6). Any gRPC
     /// client can set this, and it grants nothing.
     pub(crate) forwarded: bool,
+    /// The request was forwarded, and may have named a namespace before that.
+    pub(crate) may_have_had_namespace: bool,
     /// The party whose share of the node's time the request uses.
     pub(super) principal: fair_queue::Principal,
     /// The account in which the request reserves bytes. `None` if it is not limited.
@@ -79,6 +83,7 @@ impl RequestContext {
             caller,
             namespace: None,
             forwarded: false,
+            may_have_had_namespace: false,
             principal,
             account: None,
             quota: None,
@@ -141,6 +146,9 @@ impl RequestContext {
     /// forwarded request that names no caller (P12.5).
     pub(crate) fn mark_forwarded(&self, metadata: &mut MetadataMap) {
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
+        if self.namespace.is_none() {
+            metadata.insert(NO_NAMESPACE, MetadataValue::from_static("1"));
+        }
         if let Some(value) = self.caller.header_value().and_then(|value| value.parse().ok()) {
             metadata.insert(CALLER_HEADER, value);
         }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use dtask_client::api::ApiError;
 use tonic::{Request, Response, Status};
 
-use crate::edge::context::FORWARDED;
+use crate::edge::context::{FORWARDED, NO_NAMESPACE};
 use crate::edge::listener;
 use crate::operations::operations;
 use crate::service::op::Operation;
@@ -31,6 +31,8 @@ type GrpcResult<T> = Result<Response<T>, Status>;
 fn api<T>(service: &Arc<Service>, request: &Request<T>) -> Result<Api, ApiError> {
     let mut context = listener::grpc_context(request)?;
     context.forwarded = request.metadata().get(FORWARDED).is_some_and(|mark| mark == "1");
+    context.may_have_had_namespace =
+        context.forwarded && !request.metadata().contains_key(NO_NAMESPACE);
     Ok(service.api(context))
 }
 

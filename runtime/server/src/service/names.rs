@@ -5,7 +5,9 @@
 //! This is not access control: a name that is missed here is refused, or shown qualified. Scopes
 //! are checked in `edge::authz` and in `State::apply`.
 
+use dtask_client::api::ApiError;
 use dtask_core::namespace;
+use dtask_core::spec::NewTask;
 use dtask_proto::v1;
 
 use super::{Api, fresh_id};
@@ -47,6 +49,28 @@ impl Api {
             self.qualify(&mut [&mut task.id]);
             qualify_text(space, &mut task.name);
         }
+    }
+
+    /// Refuses a new task whose id selects a namespace that the request does not name. The task
+    /// would escape the pause, the limits and the workers of the queue that it asks for.
+    /// `queue_names_it` says whether that queue, as it was submitted, has the id's namespace.
+    pub(super) fn check_id_namespace(
+        &self,
+        task: &NewTask,
+        queue_names_it: bool,
+    ) -> Result<(), ApiError> {
+        let is_named = self.context.namespace.is_some() || self.context.may_have_had_namespace;
+        let (id, queue) = (&task.id, &task.profile.queue);
+        if queue_names_it || is_named || !id.contains('/') {
+            return Ok(());
+        }
+        let detail = format!("the slash in {id:?} would move the task to the queue {queue:?}");
+        let hint = format!(
+            "use an id or request id such as {:?}, or name the queue {queue:?} if you mean \
+             that namespace",
+            id.replace('/', ":")
+        );
+        Err(ApiError::invalid("id", detail, hint))
     }
 
     pub(super) fn qualify_filter(&self, list: &mut v1::ListTasksRequest) {

@@ -5,6 +5,7 @@
 // first try that a frozen relay sends after it.
 import type { Calls } from '../calls.js';
 import { DTaskError, errorOf, type Reason } from '../errors.js';
+import { STEP_KEY } from '../submit-checks.js';
 import { SubmitEncoded, TaskSpec } from '../wire/schema.js';
 import { needsReview, review } from './review.js';
 import type { Row, Table } from './table.js';
@@ -127,7 +128,7 @@ export class Delivery {
       this.checkLease();
       const { results } = await calls.ask(
         SubmitEncoded,
-        { tasks: rows.map((it) => it.spec), retry },
+        { tasks: rows.map(specOf), retry },
         { signal },
       );
       for (const [at, row] of rows.entries()) {
@@ -141,6 +142,14 @@ export class Delivery {
         outcomes.set(seq, { text: describe(error), isPermanent: retry && isOfContent });
     }
   }
+}
+
+/** A row counts as accepted, but the cluster refuses an id whose namespace the queue does not name. */
+function specOf({ spec, task: { id, queue } }: Parsed): Uint8Array {
+  if (!id.includes('/') || queue.includes('/') || STEP_KEY.test(id)) return spec;
+  const qualified = `${id.slice(0, id.indexOf('/'))}/${queue || 'default'}`;
+  // A later field replaces an earlier one, and the fields that this release does not know stay.
+  return Buffer.concat([spec, TaskSpec.encode({ queue: qualified })]);
 }
 
 function outcomeOf(error: DTaskError, { hasPendingUpstream }: Parsed): Problem | 'accepted' {

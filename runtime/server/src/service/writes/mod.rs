@@ -7,4 +7,5 @@ mod late_cancel;
 pub(super) mod order;
 mod resend;
 mod single;
+mod stored_schedules;
 pub(super) mod submit;

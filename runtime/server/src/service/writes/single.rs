@@ -79,7 +79,9 @@ impl Api {
             all_steps: request.all_steps,
             from_step: Some(request.from_step.clone()).filter(|name| !name.is_empty()),
         };
-        let run = self.rerun(rerun).await;
+        let remedy = "to run this task without it, use `dtask task trigger`";
+        let run =
+            self.rerun(rerun).await.map_err(|no| no.with_remedy(Reason::UpstreamUnknown, remedy));
         // If the run does not exist, say which runs do.
         if let Err(NotServed::Refused(error)) = &run
             && error.0.errors.iter().any(|wrong| wrong.field == "run")

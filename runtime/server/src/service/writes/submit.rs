@@ -10,6 +10,7 @@ use dtask_proto::v1;
 use tonic::Code;
 
 use super::order::BatchTurn;
+use super::stored_schedules::with_earlier_default;
 use crate::convert::{spec, views};
 use crate::edge::account::{Reservation, TOKEN_REQUEST_BYTES_MAX};
 use crate::edge::context::RequestContext;
@@ -180,8 +181,10 @@ impl Api {
     /// Validates a task, and checks it against the caller's access token, because the refusal of
     /// `apply` would not name the missing permission.
     fn take_allowed_task(&self, draft: &mut v1::TaskSpec) -> Result<(NewTask, String), ApiError> {
+        let queue_names_it = draft.queue.contains('/');
         let (task, id) = spec::take_task(draft)?;
         self.context.check_new_task(&task)?;
+        self.check_id_namespace(&task, queue_names_it)?;
         Ok((task, id))
     }
 
@@ -257,7 +260,11 @@ impl Api {
             dependents.map(|(index, task)| (index, task.clone())).collect();
         // A batch that may have to be proposed again keeps its turn until it is accepted.
         let turn = turn.filter(|_| dependents.is_empty());
+        let earlier = with_earlier_default(&tasks);
         let mut results = self.propose_checked(tasks, retry, turn).await?;
+        if !earlier.is_empty() {
+            Box::pin(self.recognize_stored_schedules(earlier, &mut results)).await;
+        }
         loop {
             dependents
                 .retain(|(index, _)| results.get(*index) == Some(&Err(Rejection::UpstreamUnknown)));

@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 from dtask import clock
 from dtask.client import Client
 from dtask.errors import DTaskError, Invalid
+from dtask.namespaces import STEP_KEY
 from dtask.outbox.review import needs_review, review
 from dtask.outbox.table import Row, Table
 from dtask.statuses import refusal_of
@@ -90,6 +91,10 @@ class Batch:
         # Without an id, each try would create another task.
         if not spec.id:
             self._refuse(row, "FIELD_INVALID: the column spec is not a serialized dtask.v1.TaskSpec with an id")
+        namespace, slash, _ = spec.id.partition("/")
+        # The row counts as accepted, but the cluster refuses an id whose namespace the queue does not name.
+        if slash and "/" not in spec.queue and not STEP_KEY.fullmatch(spec.id):
+            spec.queue = f"{namespace}/{spec.queue or 'default'}"
         return bool(spec.id)
 
     def _rows_to_send(self) -> list[Row]:
