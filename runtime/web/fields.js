@@ -48,7 +48,7 @@ export const FIELDS = {
   overlap: { kind: 'choice', applies: 'all', cli: '--overlap', choices: ['skip', 'allow', 'buffer_one', 'buffer_latest', 'buffer_all', 'cancel_running', 'terminate_running'] },
   postpone_max: { kind: 'duration', applies: 'once', cli: '--postpone-max' },
   misfire: { kind: 'choice', applies: 'schedule', cli: '--misfire', choices: ['fire_once', 'skip', 'fire_all'] },
-  catch_up: { kind: 'duration', applies: 'schedule', cli: '--catch-up', hint: '24h' },
+  catch_up: { kind: 'duration', applies: 'schedule', cli: '--catch-up' },
   every_from: { kind: 'choice', applies: 'every', cli: '--from', choices: ['start', 'finish'] },
   jitter: { kind: 'duration', applies: 'schedule', cli: '--jitter' },
   ends_at: { kind: 'time', applies: 'schedule', cli: '--ends-at' },

@@ -122,7 +122,7 @@ impl From<ApiError> for Failure {
             Some(Reason::OutcomeUnknown) => {
                 "repeat the command; when submitting a task, use the same --id".to_owned()
             }
-            Some(Reason::IdConflict) => {
+            Some(Reason::IdConflict) if hints.is_empty() => {
                 "to change an existing task, use `dtask task update ID`".to_owned()
             }
             Some(Reason::Deleted) => "run the command again to submit it as a new task".to_owned(),

@@ -83,8 +83,8 @@ export interface StepPolicies {
    * lost. Default: `at_least_once`. A step inherits its workflow's value.
    *
    * - `at_least_once`: Retry the run. The handler may do the same work twice.
-   * - `at_most_once`: Fail the run with the reason `outcome_unknown`. With this policy, `retries` defaults to
-   *   0.
+   * - `at_most_once`: Fail the run with the reason `outcome_unknown`. Nor is a timeout or a signal retried.
+   *   With this policy, `retries` defaults to 0.
    */
   delivery?: Word<TaskSpec['delivery']>;
   /**
@@ -150,8 +150,9 @@ export interface Policies extends StepPolicies {
   tags?: Record<string, string>;
   /**
    * Unique key of a one-off task, such as a path. While a task with the same namespace, type and key is
-   * unfinished, a submit creates nothing and returns that task with `created` false. At most 1 KiB. It cannot
-   * be updated. Empty means no key.
+   * unfinished, a submit creates nothing and returns that task with `created` false. If that task has another
+   * command, URL or steps, the submit fails with `ID_CONFLICT`. At most 1 KiB. It cannot be updated. Empty
+   * means no key.
    */
   unique?: string;
   /**
@@ -211,8 +212,8 @@ export interface Policies extends StepPolicies {
   /**
    * For a schedule: how to handle a fire time that occurs while an earlier run is unfinished. Default:
    * `skip`, or `buffer_all` if `misfire` is `fire_all`. A one-off task with a `key` can set `buffer_one` or
-   * `buffer_latest` to be deduplicated or debounced against a task that has the same queue, key and policy
-   * and has not started yet.
+   * `buffer_latest` to be deduplicated or debounced against a task that has the same queue, key, policy, type
+   * and program, and has not started yet.
    *
    * - `allow`: Start the new run concurrently.
    * - `skip`: Record the new run as skipped.
@@ -294,7 +295,7 @@ export interface Recurring {
   misfire?: Word<TaskSpec['misfire']>;
   /**
    * Maximum age of a missed fire time that may still run. Older fire times are skipped regardless of
-   * `misfire`. Default: 24 h.
+   * `misfire`. Default: no limit if `misfire` is `fire_once`, and otherwise 24 h.
    */
   catchUp?: Duration;
   /**

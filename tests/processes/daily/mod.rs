@@ -1,6 +1,7 @@
 //! Tests of everyday changes to tasks through the CLI, HTTP and gRPC: updates, pauses, concurrent
 //! edits, queue limits and edits during leader changes.
 
+mod defaults;
 mod outage;
 mod purge;
 mod steps;

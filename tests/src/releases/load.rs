@@ -118,7 +118,7 @@ impl Flows {
     /// Completes the unfinished run, and checks its effects and their order.
     pub(super) fn finish_latest(&self, site: &Deployment, dtask: &Path) -> Result<()> {
         let id = format!("flow-{}", self.latest);
-        let holder = site.cli(dtask, "submit --queue ordered --unique flow -- true")?;
+        let holder = site.cli(dtask, &format!("submit --queue ordered --unique flow -- {FLOW}"))?;
         ensure!(holder.trim() == id, "{holder} took the unique key of {id}");
         site.cli(dtask, &format!("task send {id} go"))?;
         site.until_run(&format!("{id}-next"), 1, "succeeded")?;

@@ -45,6 +45,10 @@ pub(crate) fn changes(
     ]) {
         *name = name.strip_prefix(&namespace_prefix).unwrap_or(name).to_owned();
     }
+    // An ended schedule cannot be updated, and may have the default of an earlier release.
+    if current.finished_at.is_some() && wanted.catch_up.is_none() {
+        wanted.catch_up = current.catch_up;
+    }
     let wanted = values(&wanted)?;
     let current = values(current)?;
     let mut changes = Vec::new();

@@ -117,6 +117,11 @@ fn spec_fields(task: &v1::Task) -> Result<Fields, ApiError> {
     if task.backoff_max == default {
         spec.remove("backoff_max");
     }
+    // Nor must the default of `catch_up`, which depends on `misfire`.
+    let default = i64::try_from(defaults::CATCH_UP_MS).ok();
+    if task.misfire() != v1::Misfire::FireOnce && task.catch_up == default {
+        spec.remove("catch_up");
+    }
     Ok(spec)
 }
 
@@ -289,6 +294,19 @@ mod tests {
     fn larger_backoff_base_raises_the_default_maximum() {
         let change = v1::TaskSpec { backoff_base: Some(3_600_000), ..v1::TaskSpec::default() };
         assert_eq!(after(nightly(), change, &[]).backoff_max, 3_600_000);
+    }
+
+    #[test]
+    fn default_age_limit_follows_the_misfire_policy() {
+        const DAY: Option<i64> = Some(86_400_000);
+        let policy = |misfire: v1::Misfire| v1::TaskSpec { misfire: misfire.into(), ..nightly() };
+        let (once, all) = (policy(v1::Misfire::FireOnce), policy(v1::Misfire::FireAll));
+        assert_eq!(after(nightly(), once.clone(), &[]).catch_up, None);
+        let buffered = v1::TaskSpec { overlap: v1::Overlap::BufferAll.into(), ..all };
+        assert_eq!(after(once.clone(), buffered, &[]).catch_up, DAY);
+        let stored = v1::TaskSpec { catch_up: DAY, ..once.clone() };
+        assert_eq!(after(stored.clone(), once.clone(), &[]).catch_up, DAY);
+        assert_eq!(after(stored, once, &["catch_up"]).catch_up, None);
     }
 
     #[test]

@@ -166,7 +166,7 @@ pub fn schedule_fields(fields: ScheduleFields) -> v1::ScheduleFields {
 
 fn with_recurrence(mut task: v1::Task, recurrence: Recurrence) -> v1::Task {
     task.misfire = recurrence.misfire.to_api();
-    task.catch_up = Some(millis(recurrence.catch_up_ms));
+    task.catch_up = (!recurrence.has_no_age_limit()).then(|| millis(recurrence.catch_up_ms));
     task.overlap = recurrence.overlap.to_api();
     let details = recurrence.details;
     match recurrence.rule {

@@ -161,6 +161,8 @@ def _definition(task: t.Task | t.TaskSpec) -> dict[str, Any]:
     found.setdefault("max_retries", 0 if task.delivery == t.DELIVERY_AT_MOST_ONCE else 10 if task.durable else 3)
     found.setdefault("backoff_max", max(600_000, found["backoff_base"]))
     found.setdefault("overlap", t.OVERLAP_BUFFER_ALL if task.misfire == t.MISFIRE_FIRE_ALL else t.OVERLAP_SKIP)
+    if found["misfire"] != t.MISFIRE_FIRE_ONCE:
+        found.setdefault("catch_up", 86_400_000)
     found["steps"] = {step.name: _step_definition(step, found, prefix) for step in task.steps}
     if not task.cron_expr:
         for name in _DEFAULTS:

@@ -56,7 +56,8 @@ class StepOptions(TypedDict, total=False):
     Default: `at_least_once`. A step inherits its workflow's value.
 
     - `at_least_once`: Retry the run. The handler may do the same work twice.
-    - `at_most_once`: Fail the run with the reason `outcome_unknown`. With this policy, `retries` defaults to 0."""
+    - `at_most_once`: Fail the run with the reason `outcome_unknown`. Nor is a timeout or a signal retried. With
+      this policy, `retries` defaults to 0."""
     require: Mapping[str, str]
     """Labels that a worker must have to run the task. At most 16. Every worker has the label `worker`, whose value
     is its name. A step inherits its workflow's value."""
@@ -88,8 +89,9 @@ class Options(StepOptions, total=False):
     """Name-value pairs that you can filter lists by. At most 32. A name must not contain `=`."""
     unique: str
     """Unique key of a one-off task, such as a path. While a task with the same namespace, type and key is
-    unfinished, a submit creates nothing and returns that task with `created` false. At most 1 KiB. It cannot be
-    updated. Empty means no key."""
+    unfinished, a submit creates nothing and returns that task with `created` false. If that task has another
+    command, URL or steps, the submit fails with `ID_CONFLICT`. At most 1 KiB. It cannot be updated. Empty means
+    no key."""
     unique_for: Duration
     """Also keeps the unique key for this long after the task was created, even if the task has finished. Default:
     the key is free once the task finishes."""
@@ -125,8 +127,8 @@ class Options(StepOptions, total=False):
     overlap: Literal["allow", "skip", "buffer_one", "buffer_latest", "buffer_all", "cancel_running", "terminate_running"]
     """For a schedule: how to handle a fire time that occurs while an earlier run is unfinished. Default: `skip`, or
     `buffer_all` if `misfire` is `fire_all`. A one-off task with a `key` can set `buffer_one` or `buffer_latest`
-    to be deduplicated or debounced against a task that has the same queue, key and policy and has not started
-    yet.
+    to be deduplicated or debounced against a task that has the same queue, key, policy, type and program, and has
+    not started yet.
 
     - `allow`: Start the new run concurrently.
     - `skip`: Record the new run as skipped.
@@ -168,7 +170,7 @@ class ScheduleOptions(Options, total=False):
       to `buffer_all`."""
     catch_up: Duration
     """Maximum age of a missed fire time that may still run. Older fire times are skipped regardless of `misfire`.
-    Default: 24 h."""
+    Default: no limit if `misfire` is `fire_once`, and otherwise 24 h."""
     every_from: Literal["start", "finish"]
     """Whether `every` is measured from the previous fire time or from the end of the previous run. Default: `start`.
 
@@ -271,7 +273,7 @@ FIELDS = {
     'overlap': Field('overlap', 'choice', 'all', 'overlap', '', None, ''),
     'postpone_max': Field('postpone_max', 'duration', 'once', 'overlap', '', None, ''),
     'misfire': Field('misfire', 'choice', 'schedule', '', '', 'fire_once', ''),
-    'catch_up': Field('catch_up', 'duration', 'schedule', '', '', 86400000, ''),
+    'catch_up': Field('catch_up', 'duration', 'schedule', '', '', None, ''),
     'every_from': Field('every_from', 'choice', 'every', '', '', 'start', ''),
     'jitter': Field('jitter', 'duration', 'schedule', '', '', None, ''),
     'ends_at': Field('ends_at', 'time', 'schedule', '', '', None, ''),

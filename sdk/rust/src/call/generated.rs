@@ -173,7 +173,7 @@ impl<R> Call<R> {
     /// For a schedule: how to handle a fire time that occurs while an earlier run is unfinished.
     /// Default: `Skip`, or `BufferAll` if [`Call::misfire`] is `FireAll`. A one-off task with a
     /// [`Call::key`] can set `BufferOne` or `BufferLatest` to be deduplicated or debounced against
-    /// a task that has the same queue, key and policy and has not started yet.
+    /// a task that has the same queue, key, policy, type and program, and has not started yet.
     pub fn overlap(self, choice: options::Overlap) -> Self {
         self.option("overlap", choice)
     }
@@ -220,7 +220,8 @@ impl<R> Call<R> {
     }
 
     /// Maximum age of a missed fire time that may still run. Older fire times are skipped
-    /// regardless of [`Call::misfire`]. Default: 24 h.
+    /// regardless of [`Call::misfire`]. Default: no limit if [`Call::misfire`] is `FireOnce`, and
+    /// otherwise 24 h.
     pub fn catch_up(self, span: Duration) -> Self {
         self.option("catch_up", duration_text(span))
     }

@@ -237,7 +237,8 @@ export async function run<Input, Output, Parsed = Input>(
   given: RunOptions = {},
 ): Promise<Json<Output>> {
   checkOptions('run', given, RUN);
-  const byDefault = task.policies.delivery === 'at_most_once' ? 0 : 3;
+  const isAtMostOnce = task.policies.delivery === 'at_most_once';
+  const byDefault = isAtMostOnce ? 0 : 3;
   const { retries = task.policies.retries ?? byDefault, taskId = 'test', ...options } = given;
   for (let number = 1, agains = 0; ; number++) {
     const tried = await attempt(task, input, { ...options, taskId, attempt: number });
@@ -246,7 +247,7 @@ export async function run<Input, Output, Parsed = Input>(
     if (tried.againAfter !== undefined) {
       if (++agains > AGAINS_MAX)
         throw new Error(`${task.type} keeps throwing Again; test a single attempt with attempt() instead`);
-    } else if (tried.isFinal || number - agains > retries) {
+    } else if (tried.isFinal || (isAtMostOnce && tried.outcome === 'timed_out') || number - agains > retries) {
       throw new TaskFailed(
         taskId,
         1,

@@ -108,10 +108,11 @@ export class Runner {
       job.reports.push(report);
       assignment.saved = saved;
       if (report.outcome === 'succeeded') return job.finish('succeeded');
+      const mustNotRepeat = report.outcome === 'timed_out' && spec.delivery === 'at_most_once';
       if (report.againAfterMs !== undefined) {
         if (++agains > AGAINS_MAX)
           throw new Error(`${spec.type} keeps throwing Again; test it with attempt()`);
-      } else if (report.notRetryable || attempt - agains > retries) {
+      } else if (report.notRetryable || mustNotRepeat || attempt - agains > retries) {
         return job.finish(
           'failed',
           report.outcome === 'timed_out' ? 'timeout' : 'error',

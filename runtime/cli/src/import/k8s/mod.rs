@@ -30,7 +30,7 @@ const WORKER_NOTE: &str = "DTask does not start containers: a command runs direc
 const DOCKER_NOTE: &str = "a command runs `docker run` on a worker (`dtask work --allow-exec`)";
 
 const LIMITS_NOTE: &str = "It is stopped after 24h unless it has a `timeout`, and a missed fire time \
-    runs up to 24h late unless it has `catch_up`";
+    runs however late it is unless it has `catch_up`";
 
 const STATUS_NOTE: &str = "fields that the API server maintains are not carried over: `status`, \
     `uid`, `resourceVersion`, `generation`, `creationTimestamp`, `selfLink` and `managedFields`";

@@ -23,10 +23,16 @@ impl Api {
         response: &mut v1::ActOnTasksResponse,
     ) -> Result<(), ApiError> {
         let mut acted: Result<(), ApiError> = Ok(());
-        for wave in if request.act() == Act::Cancel { waves(chosen) } else { vec![chosen] } {
+        let waves = match request.act() {
+            Act::Cancel => waves(chosen),
+            // A retry would otherwise meet the earlier failure of its upstream task.
+            Act::Retry => waves(chosen).into_iter().rev().collect(),
+            Act::Unspecified | Act::Delete | Act::Erase | Act::Pause | Act::Resume => vec![chosen],
+        };
+        for wave in waves {
             match &acted {
                 Ok(()) => acted = self.act_together(request, wave, erased, response).await,
-                // Cancelling these could start a task of the wave that has failed.
+                // The action on these depends on that of the wave that has failed.
                 Err(error) => wave.into_iter().for_each(|v1::Task { id, .. }| {
                     refuse(response, v1::RefusedTask { id, error: Some(error.0.clone()) });
                 }),

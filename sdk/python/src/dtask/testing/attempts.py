@@ -137,11 +137,12 @@ async def run_async(
                 raise bench.error
             outcome = _OUTCOMES[report.outcome]
             kept = report.saved or kept
-            if outcome in ("succeeded", "cancelled", "again") or report.not_retryable:
+            is_final = report.not_retryable or (outcome == "timed_out" and task.signature.is_at_most_once)
+            if outcome in ("succeeded", "cancelled", "again") or is_final:
                 break
     output = blobs.load(task.app._store, report.output)
     value = call.reader(values.from_json(exact(output, assignment.task_id))) if outcome == "succeeded" else None
-    retryable = outcome in ("failed", "timed_out") and not report.not_retryable
+    retryable = outcome in ("failed", "timed_out") and not is_final
     again = report.again_after_ms / 1000 if outcome == "again" else None
     delay = report.retry_after_ms / 1000 if report.retry_exactly else None
     progress = Progress.of(report.progress) if report.HasField("progress") else None
