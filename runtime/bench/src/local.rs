@@ -1,5 +1,6 @@
 //! Runs a benchmark cluster of node and worker processes in a temporary directory.
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -33,7 +34,7 @@ struct Process {
 impl LocalCluster {
     pub(super) fn start(options: &LocalConfig) -> Result<Self> {
         let folder = std::env::temp_dir().join(format!("dtask-bench-{}", std::process::id()));
-        std::fs::create_dir_all(&folder)?;
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         let key = options.closed.then(|| folder.join("key"));
         let mut local =
             Self { folder, key, nodes: Vec::new(), workers: Vec::new(), reservations: Vec::new() };

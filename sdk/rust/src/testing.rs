@@ -4,6 +4,7 @@
 mod inline;
 mod offline;
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -139,7 +140,7 @@ impl TempNode {
     }
 
     pub(crate) fn config(&self) -> std::io::Result<ServeConfig> {
-        std::fs::create_dir(&self.folder)?;
+        std::fs::DirBuilder::new().mode(0o700).create(&self.folder)?;
         let free = || std::net::TcpListener::bind("127.0.0.1:0");
         let (id, grpc) = (NodeId(1), free()?);
         Ok(ServeConfig {

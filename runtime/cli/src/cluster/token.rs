@@ -248,6 +248,7 @@ async fn save_secret(
     let created = request.await.inspect_err(|_| drop(path.as_ref().map(std::fs::remove_file)))?;
     let (token, text) = (created.token.clone().unwrap_or_default(), access_file(created)?);
     let Some((mut file, path)) = file.zip(path) else {
+        out::make_stdout_private();
         return out::raw(text.as_bytes()).map(|()| token);
     };
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());

@@ -2,7 +2,9 @@
 //! `dtask apply` finds no changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::DirBuilder;
 use std::io::Write as _;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -47,6 +49,9 @@ pub(crate) struct ExportArgs {
 
 impl ExportArgs {
     pub(crate) async fn run(&self, client: &Client, out: &Printer) -> Result<(), Failure> {
+        if self.dir.is_none() {
+            out::make_stdout_private();
+        }
         let tasks = self.tasks(client).await?;
         let calendars = self.calendars(client).await?;
         let queues = self.queues(client, &tasks).await?;
@@ -203,8 +208,9 @@ fn write_file(folder: &Path, id: &str, text: &str) -> Result<(), Failure> {
     let path = folder.join(format!("{name}.yaml"));
     // Do not follow links: a checkout could contain one that points to any file.
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW;
-    let written = std::fs::create_dir_all(folder).and_then(|()| {
-        match rustix::fs::open(&path, flags, Mode::from_raw_mode(0o666)) {
+    // A payload can contain a password, so new files and directories are private.
+    let written = DirBuilder::new().recursive(true).mode(0o700).create(folder).and_then(|()| {
+        match rustix::fs::open(&path, flags, Mode::RUSR | Mode::WUSR) {
             Err(Errno::LOOP) => Err(std::io::Error::other(IS_LINK)),
             file => std::fs::File::from(file?).write_all(text.as_bytes()),
         }

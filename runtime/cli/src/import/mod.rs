@@ -90,6 +90,7 @@ pub(crate) struct CrontabArgs {
 impl ImportCommand {
     /// Writes the task file to standard output and the notes to standard error.
     pub(crate) fn run(&self) -> Result<(), Failure> {
+        out::make_stdout_private();
         let report = match self {
             Self::Crontab(args) => args.import()?,
             Self::Dkron(from) => {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use comfy_table::presets::NOTHING;
 use comfy_table::{Cell, ContentArrangement, Table};
+use rustix::fs::{FileType, Mode};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -81,6 +82,18 @@ pub(crate) fn text(line: &str) -> Result<(), Failure> {
 pub(crate) fn raw(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(Failure::output)
+}
+
+/// Protects the file that a shell has created or emptied for `> FILE`, before payloads or an access
+/// token are written to it. A log that is appended to keeps its mode, and so does a file that not
+/// every user may read.
+pub(crate) fn make_stdout_private() {
+    let Ok(status) = rustix::fs::fstat(io::stdout()) else { return };
+    let is_empty = FileType::from_raw_mode(status.st_mode).is_file() && status.st_size == 0;
+    if is_empty && Mode::from_raw_mode(status.st_mode).contains(Mode::ROTH) {
+        // The file may belong to another user, or its file system may have no permissions.
+        let _unchanged = rustix::fs::fchmod(io::stdout(), Mode::RUSR | Mode::WUSR);
+    }
 }
 
 /// Converts through JSON, because only serde_json can serialize a payload's raw text.

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// A file's identity. The inode is not reused while a process has the file open.
@@ -66,7 +66,8 @@ pub(super) fn prepare(path: &Path, before: Option<OpenFiles>) -> io::Result<()> 
         }
     }
     if !exists {
-        File::create_new(path)?;
+        // History contains payloads. SQLite gives its other files the mode of this one.
+        File::options().write(true).create_new(true).mode(0o600).open(path)?;
     }
     Ok(())
 }

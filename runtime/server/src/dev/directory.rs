@@ -1,6 +1,7 @@
 //! Prepares the data directory of `dtask dev`, and never touches one that it did not create.
 
 use std::fs;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use crate::serve::ServeError;
@@ -26,6 +27,9 @@ pub(super) fn prepare(dir: &Path, nodes: u32, fresh: bool) -> Result<bool, Serve
                 ),
             });
         }
+        // Earlier releases left the history database in it readable. This fails for a directory
+        // that another user owns, such as a container's volume, whose mode is that user's choice.
+        let _unchanged = fs::set_permissions(dir, fs::Permissions::from_mode(0o700));
         return Ok(false);
     } else if dir.exists() && fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(ServeError::Option {
@@ -36,7 +40,8 @@ pub(super) fn prepare(dir: &Path, nodes: u32, fresh: bool) -> Result<bool, Serve
             ),
         });
     }
-    fs::create_dir_all(dir).map_err(|error| cannot("create", dir, &error))?;
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.map_err(|error| cannot("create", dir, &error))?;
     let text = serde_json::json!({ "nodes": nodes }).to_string();
     fs::write(&mark, text).map_err(|error| cannot("write to", dir, &error))?;
     Ok(true)

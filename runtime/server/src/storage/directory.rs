@@ -204,9 +204,14 @@ impl DiskError {
     }
 }
 
+/// Creates or empties a file. Only its owner can read a new one, because it contains payloads.
+pub(super) fn create_private(path: &Path) -> io::Result<fs::File> {
+    fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(path)
+}
+
 /// Fills a file with synced zeros, so that later writes change no metadata.
 fn preallocate(path: &Path, len: u64) -> io::Result<fs::File> {
-    let mut file = fs::OpenOptions::new().create(true).truncate(true).write(true).open(path)?;
+    let mut file = create_private(path)?;
     let (zeros, mut left) = (vec![0; ZEROS_LEN], len);
     while left > 0 {
         let some = left.min(ZEROS_LEN as u64);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dtask_core::log::DataFile;
 use dtask_core::node::Input;
 
-use super::directory::DiskError;
+use super::directory::{DiskError, create_private};
 use super::kept::Pruner;
 use super::snapshot_job::SnapshotJob;
 use super::thread::DurableSender;
@@ -93,7 +93,7 @@ fn write(
     let file = match partial.entry(index) {
         std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
         std::collections::btree_map::Entry::Vacant(entry) => {
-            let file = fs::File::create(&temp).map_err(failed)?;
+            let file = create_private(&temp).map_err(failed)?;
             entry.insert(PartialFile { file, unsynced: 0 })
         }
     };
