@@ -61,18 +61,6 @@ fn apply_and_its_dry_run_name_each_next_run_that_moves() -> Result<()> {
 }
 
 #[test]
-fn apply_says_that_a_time_zone_does_not_apply_to_dates() -> Result<()> {
-    let dev = Dev::start("2089-03-01T00:00:00Z")?;
-    let zoned = "calendar: c\ntimezone: Asia/Tokyo\ndates: [12-25]\n";
-    let window = "windows: [{from: 2089-11-24T18:00, until: 2089-11-29T06:00}]";
-    for (text, has_note) in [(zoned.to_owned(), true), (format!("{zoned}{window}"), false)] {
-        let notes = dev.apply(&text, &[])?;
-        ensure!(notes.contains("applies only to windows") == has_note, "{notes}");
-    }
-    Ok(())
-}
-
-#[test]
 fn lifted_freeze_brings_a_daily_schedule_back() -> Result<()> {
     let (mut dev, open) =
         (Dev::start("2089-03-01T00:00:00Z")?, "calendar: bank\nweekdays: [mon-sun]");

@@ -66,7 +66,8 @@ pub(crate) struct ApplyArgs {
     /// never changed
     #[arg(long, value_name = "NAME", value_parser = crate::task::filter::not_empty)]
     owner: Option<String>,
-    /// Delete the owner's schedules and calendars that are not in the files (requires --owner)
+    /// Delete the owner's schedules and calendars that are not in the files (requires --owner).
+    /// Queue limits have no owner, and are kept
     #[arg(long, requires = "owner")]
     prune: bool,
     /// Allow --prune to delete all of the owner's schedules when the files contain no tasks
@@ -179,7 +180,7 @@ impl ApplyArgs {
         known: &Calendars,
         failed_queues: &[String],
     ) -> Result<ApplyRow, Failure> {
-        let Declared { spec: wanted, paused, notes } = task;
+        let Declared { spec: wanted, paused } = task;
         let current = fetch_task(client, &wanted.id).await?;
         if let Some(refused) = refusal(current.as_ref(), &wanted, self.owner.as_deref()) {
             return Ok(refused);
@@ -230,15 +231,12 @@ impl ApplyArgs {
         };
         let is_new_schedule = row.result == ApplyResult::Created
             || row.changes.iter().any(|change| SCHEDULE_FIELDS.contains(&&*change.field));
-        let note = |text: String| schedule::note(&wanted.id, &text);
-        row.messages = match timing.filter(|_| is_new_schedule) {
-            Some(timing) => schedule::lines(&wanted, timing, known),
-            // The cluster does not store an ignored zone, so it never shows as a change.
-            None => pitfalls::ignored_zone(&wanted).map(note).into_iter().collect(),
-        };
-        row.messages.extend(notes.into_iter().map(note));
+        if let Some(timing) = timing.filter(|_| is_new_schedule) {
+            row.messages = schedule::lines(&wanted, timing, known);
+        }
         if self.dry_run && row.result == ApplyResult::Created && !wanted.unique.is_empty() {
-            row.messages.push(note("it is created only if its unique key is free".to_owned()));
+            let text = "it is created only if its unique key is free";
+            row.messages.push(schedule::note(&wanted.id, text));
         }
         Ok(row)
     }

@@ -60,17 +60,6 @@ pub(super) fn read(document: &RawValue) -> Option<Result<v1::Calendar, ApiError>
     Some(calendar.and_then(validate))
 }
 
-/// A note for a calendar whose `timezone` applies to nothing.
-pub(super) fn unused_zone(document: &RawValue) -> Option<String> {
-    let Written { calendar, timezone, windows, .. } = json::read(document.get().as_bytes()).ok()?;
-    (windows.is_empty() && !timezone.is_empty()).then(|| {
-        format!(
-            "note: the timezone of calendar {calendar} applies only to windows; each schedule reads \
-             the dates in its own time zone"
-        )
-    })
-}
-
 fn read_written(document: &RawValue, has_weekdays: bool) -> Result<v1::Calendar, ApiError> {
     let Written { calendar: name, owner, weekdays, dates, timezone, windows, covers_until } =
         json::read(document.get().as_bytes())?;
@@ -80,6 +69,10 @@ fn read_written(document: &RawValue, has_weekdays: bool) -> Result<v1::Calendar,
     }
     let zone = Some(&*timezone).filter(|zone| !zone.is_empty());
     zone.map(|name| zone::find("timezone", name)).transpose().map_err(invalid)?;
+    if zone.is_some() && windows.is_empty() {
+        let hint = "remove it; each schedule reads the dates in its own time zone";
+        return Err(ApiError::invalid("timezone", "has no effect without `windows`", hint));
+    }
     let date = |(index, item): (usize, &RawValue)| match serde_json::from_str(item.get()) {
         Ok(date) => Ok(v1::ClosedDate { date, ..v1::ClosedDate::default() }),
         Err(_) => json::read(item.get().as_bytes()).map_err(|it| in_item("dates", index, it)),

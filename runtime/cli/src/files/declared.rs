@@ -23,8 +23,6 @@ pub(crate) struct Declared {
     pub spec: v1::TaskSpec,
     /// Whether the task must be paused. `None` leaves the pause as it is.
     pub paused: Option<bool>,
-    /// Warnings about empty values that were accepted.
-    pub notes: Vec<String>,
 }
 
 impl Declared {
@@ -33,13 +31,13 @@ impl Declared {
         let Ok(mut members) = serde_json::from_str::<Members>(task.get()) else {
             // The API's reader explains what is wrong with a task that is not an object.
             let spec = json::read_task(task.get().as_bytes())?;
-            return Ok(Self { spec, paused: None, notes: Vec::new() });
+            return Ok(Self { spec, paused: None });
         };
         // `task get` and `replay --task` print a task with its state, of which only the pause counts.
         if members.parsed::<u64>("incarnation").is_some() {
             let shown: v1::Task = json::read(task.get().as_bytes())?;
             let paused = shown.paused.is_some().then_some(true);
-            return Ok(Self { spec: spec_of(&shown)?, paused, notes: Vec::new() });
+            return Ok(Self { spec: spec_of(&shown)?, paused });
         }
         let paused = members.take_paused()?;
         members.resolve_local_times()?;
@@ -57,9 +55,13 @@ impl Declared {
             let detail = "the field has no value, so the task would run immediately";
             return Err(ApiError::invalid(field, detail, NO_VALUE_HINT));
         }
-        Ok(Self { spec, paused, notes: members.notes(blank) })
+        Ok(Self { spec, paused })
     }
 }
+
+/// The API takes an empty text in these fields of a task or a step for an absent one, which changes
+/// where or how often the task runs.
+const NEVER_EMPTY: [&str; 4] = ["id", "queue", "key", "unique"];
 
 const NO_VALUE_HINT: &str = "give it a value, or remove the field to use its default";
 
@@ -103,24 +105,15 @@ impl Members {
     }
 
     fn refuse_blanks(&self, prefix: &str, blank: &BTreeSet<&str>) -> Result<(), ApiError> {
-        match self.nulls().find(|name| *name != "payload" && blank.contains(name)) {
-            Some(name) => Err(ApiError::invalid(
-                &format!("{prefix}{name}"),
-                "the field has no value",
-                NO_VALUE_HINT,
-            )),
-            None => Ok(()),
+        for (name, value) in &self.0 {
+            let detail = match value.get() {
+                "null" if blank.contains(&**name) => "the field has no value",
+                "\"\"" if NEVER_EMPTY.contains(&&**name) => "must not be empty",
+                _ => continue,
+            };
+            return Err(ApiError::invalid(&format!("{prefix}{name}"), detail, NO_VALUE_HINT));
         }
-    }
-
-    /// Notes on empty values that are valid but remove a limit or an input.
-    fn notes(&self, blank: &BTreeSet<&str>) -> Vec<String> {
-        let empty = self.0.iter().filter(|(name, value)| match (&**name, value.get()) {
-            ("starts_at" | "ends_at" | "max_runs", "null") | ("id" | "key", "\"\"") => true,
-            ("payload", "null") => blank.contains("payload"),
-            _ => false,
-        });
-        empty.map(|(name, _)| format!("`{name}` is empty and is treated as absent")).collect()
+        Ok(())
     }
 
     /// Rewrites each time in UTC, reading one without an offset in the task's `timezone`.

@@ -14,6 +14,7 @@ use super::location::TaskLocation;
 use super::tree::{self, Origin};
 use super::{SourceFile, calendar, json, queue, yaml};
 use crate::failure::Failure;
+use crate::show::pitfalls;
 
 /// Reading stops after this many mistakes, because finding the line of each parses its file again.
 const MAX_ERRORS: usize = 50;
@@ -50,9 +51,6 @@ pub(crate) fn definitions(sources: &[SourceFile]) -> Result<Definitions, Failure
             let read = match calendar::read(json) {
                 Some(read) => read.map_err(|it| locate_errors(place, it, usize::MAX)).map(|it| {
                     let name = it.name.clone();
-                    if let Some(note) = calendar::unused_zone(json) {
-                        crate::show::out::note(&note);
-                    }
                     found.calendars.push(it);
                     ("calendar", "name", "calendar", name)
                 }),
@@ -202,6 +200,7 @@ fn task(json: &RawValue, blank: &BTreeSet<&str>) -> Result<Declared, ApiError> {
         return Err(ApiError::invalid("id", "the field is required", hint));
     }
     new_task(task.spec.clone(), String::new)?;
+    pitfalls::refuse_ignored_zone(&task.spec)?;
     Ok(task)
 }
 
@@ -413,14 +412,26 @@ mod tests {
     }
 
     #[test]
-    fn explicit_null_means_the_default_and_gets_a_note_where_that_lifts_a_limit() {
+    fn explicit_null_means_the_default() {
         let generated =
             r#"{"type":"x","cron_expr":"@daily","at":null,"every":null,"priority":null}"#;
-        assert_eq!(only(generated).notes, [""; 0]);
+        assert_eq!(only(generated).spec.priority, None);
         let nested = "type: x\ntimeout: null\npayload:\n  timeout:\n    connect: 5\n";
         assert_eq!(only(nested).spec.timeout, None);
-        let notes = only("type: x\nevery: 1h\nends_at: null\nkey: ''\npayload:\n").notes;
-        assert!(notes.len() == 3 && notes[0].contains("`ends_at`"), "{notes:?}");
+    }
+
+    #[test]
+    fn empty_text_and_unused_zone_are_refused() {
+        for field in ["cron_expr", "timezone", "queue", "key", "unique", "owner"] {
+            let text = format!("id: a\ntype: x\n{field}: ''\n");
+            assert_rejected(&text, &format!("a.yaml:3: {field}: must not be empty"), "default");
+        }
+        assert_rejected("id: a\nsteps: [{name: s, type: x, key: ''}]", "steps[0].key", "remove");
+        assert_rejected("id: a\ntype: x\npayload:\n", "a.yaml:3: payload: the field has no", "");
+        assert!(one(&source("a.yaml", "{id: '', type: x}")).is_err());
+        let zoned = "id: a\ntype: x\ntimezone: Asia/Tokyo\n";
+        assert_rejected(zoned, "a.yaml:3: timezone: has no effect", "cron");
+        assert!(declared(&[source("a.yaml", &format!("{zoned}at: 2089-01-01 09:00"))]).is_ok());
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Notes on tasks that are valid but may not mean what their author intends: cron expressions from
-//! other dialects, and time zones that are ignored or fixed. A secret that would not be resolved
-//! is refused.
+//! other dialects, and time zones with a fixed offset. A secret that would not be resolved and a
+//! time zone that would be ignored are refused.
 
+use dtask_client::api::ApiError;
 use dtask_client::api::exec::EXEC;
 use dtask_client::api::http::HTTP;
 use dtask_core::spec::{secret, zone};
@@ -111,15 +112,14 @@ pub(crate) fn fixed_offset(timezone: &str) -> Option<String> {
     ))
 }
 
-/// A note on a `timezone` that does not affect when the task fires.
-pub(crate) fn ignored_zone(spec: &v1::TaskSpec) -> Option<String> {
-    let name = &spec.timezone;
-    if name.is_empty() || !spec.cron_expr.is_empty() || spec.every.is_some() {
-        return None;
+/// Refuses a `timezone` on a task that runs immediately, which has probably lost its schedule.
+pub(crate) fn refuse_ignored_zone(spec: &v1::TaskSpec) -> Result<(), ApiError> {
+    let has_schedule = !spec.cron_expr.is_empty() || spec.every.is_some() || spec.at.is_some();
+    if !spec.timezone.is_empty() && !has_schedule {
+        let hint = "add cron_expr (--cron) or at (--at), or remove the time zone";
+        return Err(ApiError::invalid("timezone", "has no effect without a schedule", hint));
     }
-    spec.at.is_none().then(|| {
-        format!("the timezone {name} has no effect, because the task has no `cron_expr` or `at`")
-    })
+    Ok(())
 }
 
 #[cfg(test)]

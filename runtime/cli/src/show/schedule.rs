@@ -80,7 +80,7 @@ pub(crate) fn announce(spec: &v1::TaskSpec, timing: Timing, calendars: &Calendar
 
 /// The lines that [`announce`] prints.
 pub(crate) fn lines(spec: &v1::TaskSpec, timing: Timing, calendars: &Calendars) -> Vec<String> {
-    let mut notes: Vec<_> = pitfalls::ignored_zone(spec).into_iter().collect();
+    let mut notes = Vec::new();
     if !spec.cron_expr.is_empty() {
         notes.extend(pitfalls::of_cron(&spec.cron_expr, &spec.timezone));
     } else if spec.every.is_some() || spec.at.is_some() {
@@ -210,12 +210,6 @@ mod tests {
             ["schedule of a: every 5m, until 2026-01-01T00:00:00Z; no next fire time"]
         );
         assert_eq!(announced(r#""priority":1"#), [""; 0]);
-    }
-
-    #[test]
-    fn ignored_timezone_gets_a_note() {
-        let zone = r#""timezone":"Europe/Paris""#;
-        assert!(announced(zone)[0].contains("has no effect"));
     }
 
     #[test]

@@ -146,7 +146,7 @@ pub(crate) struct ScheduleOptions {
     /// (run up to 100) [default: fire-once]
     #[arg(long, value_name = "RULE", help_heading = SCHEDULE)]
     pub misfire: Option<String>,
-    /// Never run a missed fire time that is older than this [default: 24h]
+    /// Never run a missed fire time that is older than this [default: no limit; 24h with fire-all]
     #[arg(long, value_name = "DURATION", help_heading = SCHEDULE)]
     pub catch_up: Option<String>,
     /// Policy when a schedule fires while an earlier run is unfinished: allow, skip, buffer-one,
@@ -340,10 +340,11 @@ impl SpecOptions {
             return Err(Failure::usage(format!("{option} is empty"))
                 .hint("pass a value, or omit the option"));
         }
-        match pitfalls::ignored_zone(spec).filter(|_| self.schedule.timezone.is_some()) {
-            Some(why) => Err(Failure::usage(why).hint("add --cron or --at, or omit --timezone")),
-            None => Ok(()),
+        // An update starts from the stored task, which always has a zone.
+        if !is_update || self.schedule.timezone.is_some() {
+            pitfalls::refuse_ignored_zone(spec)?;
         }
+        Ok(())
     }
 
     /// The flag of the first option that is set and applies only to a command.

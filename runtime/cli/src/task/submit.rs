@@ -172,7 +172,7 @@ impl SubmitArgs {
             )
             .into());
         }
-        let Declared { spec: read, paused, notes } = files::read::one(&files::read_source(file)?)?;
+        let Declared { spec: read, paused } = files::read::one(&files::read_source(file)?)?;
         if paused == Some(true) {
             return Err(Failure::usage("paused: `dtask submit` cannot create a paused task")
                 .hint("use `dtask apply -f FILE`"));
@@ -189,7 +189,6 @@ impl SubmitArgs {
         convert::spec::new_task(spec.clone(), String::new)?;
         pitfalls::refuse_literal_secrets(&spec)?;
         self.options.what.refuse_ignored(&spec, false)?;
-        notes.iter().for_each(|note| out::note(&schedule::note(&spec.id, note)));
         Ok(spec)
     }
 
@@ -206,8 +205,8 @@ impl SubmitArgs {
                 "start a worker with `dtask work --allow-http URL-PREFIX`".to_owned()
             }
             (WaitCode::NoWorkerForType, Some(kind)) => format!(
-                "start a worker with `dtask work {}`; if {kind} is a command, use \
-                 `dtask submit -- {}`",
+                "if {kind} is an SDK's function, start its worker; otherwise start one with \
+                 `dtask work {}`, or run {kind} as a command with `dtask submit -- {}`",
                 handler_option(kind),
                 shell_quote(kind)
             ),

@@ -46,6 +46,7 @@ fn error_names_the_line_of_the_entry() {
         ("weekdays: []\n", "a.yaml:2: weekdays: must not be empty"),
         ("weekdays: [mo]\n", "a.yaml:2: weekdays: \"mo\" is not a weekday"),
         ("timezone: Europe/Londn\n", "a.yaml:2: timezone"),
+        ("timezone: Asia/Tokyo\ndates: [12-25]\n", "a.yaml:2: timezone: has no effect without"),
         ("date: [12-25]\n", "did you mean `dates`?"),
         ("dates: [{date: 01-01, through: 12-31}]\n", "a.yaml:1: calendar: the calendar closes all"),
         (
