@@ -42,8 +42,8 @@ pub(super) struct Closures<'a> {
     dates: BTreeSet<(String, String, String)>,
     days: i64,
     windows: BTreeSet<ClosedWindow>,
-    /// For each file, the last day that it lists.
-    last_listed: BTreeMap<String, i64>,
+    /// For each file, the last day that it lists in each year.
+    last_listed: BTreeMap<String, BTreeMap<i16, Date>>,
     work: i64,
     /// The columns of `--where` that no file has had yet.
     unknown_columns: BTreeSet<&'a str>,
@@ -162,10 +162,12 @@ impl<'a> Closures<'a> {
         })
     }
 
-    /// Records that a file's dates are listed up to `day`, and not produced by an endless rule.
-    pub(super) fn lists(&mut self, day: i64) {
-        let last = self.last_listed.entry(self.report.file.clone()).or_insert(day);
-        *last = day.max(*last);
+    /// Records that a file lists these days, which are not produced by an endless rule.
+    pub(super) fn lists(&mut self, first: i64, last: i64) {
+        let first = date_of(first);
+        let last = date_of(last).min(first.last_of_year());
+        let years = self.last_listed.entry(self.report.file.clone()).or_default();
+        years.entry(first.year()).and_modify(|day| *day = last.max(*day)).or_insert(last);
     }
 
     /// Whether these days are in the period to import.
@@ -218,7 +220,7 @@ impl<'a> Closures<'a> {
 
     /// The dates are complete only as long as those of every file are.
     fn covers_until(&self) -> Option<Date> {
-        let ends = self.last_listed.values().map(|day| date_of(*day));
+        let ends = self.last_listed.values().filter_map(|years| years.values().last().copied());
         let ends = ends.map(|day| if day.month() == 1 { day } else { day.last_of_year() });
         ends.chain(self.is_cut.then(|| date_of(self.through))).min()
     }
@@ -250,6 +252,26 @@ impl<'a> Closures<'a> {
             let coming = coming.filter(|year| *year <= date_of(self.through).year());
             for year in coming.filter(|year| !years.contains_key(year)) {
                 self.report.refuse(&year.to_string(), &format!("a year has no dates; {advice}"));
+            }
+        }
+        self.review_ends(end);
+    }
+
+    /// Doubts each file that stops in the middle of a year that the calendar covers, as the list of
+    /// a fiscal year or a cut download does. A year is taken to be complete if it reaches Christmas,
+    /// or the month in which the file's previous year ends.
+    fn review_ends(&mut self, end: Date) {
+        let reach = |day: Date| day.month() + i8::from((day.month(), day.day()) >= (12, 24));
+        for (file, years) in &self.last_listed {
+            let mut days = years.values().rev().copied();
+            let Some(last) = days.next().filter(|last| *last < end) else { continue };
+            if reach(last) < reach(days.next().unwrap_or_else(|| last.last_of_year())) {
+                self.report.file.clone_from(file);
+                let message = format!(
+                    "the dates stop at {last}, so later holidays may be missing; pass \
+                     --covers-until, or accept that the year has no others"
+                );
+                self.report.doubt(&format!("end of {}", last.year()), &message);
             }
         }
     }

@@ -385,7 +385,7 @@ impl<'a> Event<'a> {
             };
             if let Some((first, last)) = dates {
                 if !continues {
-                    closures.lists(first);
+                    closures.lists(first, last);
                 }
                 if !self.is_all_day && closures.admits(first, last) {
                     closures.report.note(self.name, "whole days in a time zone became dates");

@@ -75,7 +75,7 @@ pub(super) fn read(text: &str, closures: &mut Closures<'_>) -> Result<(), String
             has_yearly = true;
             closures.close_yearly(first, last, &name)?;
         } else {
-            closures.lists(day_of(first));
+            closures.lists(day_of(first), day_of(last));
             closures.close_days(day_of(first), day_of(last), &name)?;
         }
         if closures.count > count {

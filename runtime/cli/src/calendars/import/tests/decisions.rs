@@ -22,6 +22,26 @@ fn rule_that_follows_easter_closes_its_days_and_ends_with_the_period() {
 }
 
 #[test]
+fn file_that_stops_in_the_middle_of_a_year_needs_a_decision() {
+    let end =
+        |flags, text: &str| import_exactly(flags, &[text.as_bytes()]).map(|it| it.covers_until);
+    let events = ics(&["DTSTART:20271224", "DTSTART:20280414"]);
+    for text in ["2028-05-29", "2027-12-24\n2028-04-14", "2027-12-24\n2028-12-08", &events] {
+        let error = end("", text).expect_err(text);
+        assert_has(&error, &["file1: the dates stop at 2028-", "--accept 'end of 2028'"]);
+        assert_eq!(end("--accept end~of~2028", text).expect(text), "2028-12-31");
+        assert_eq!(end("--covers-until 2028-12-10", text).expect(text), "2028-12-10");
+    }
+    for text in ["2028-12-25", "2028-12-18 to 2029-01-02", "2018-12-23\n2027-11-23\n2028-11-03"] {
+        assert_eq!(end("", text).expect(text), "2028-12-31");
+    }
+    // The unfinished year does not matter if the calendar ends before it.
+    assert_eq!(end("--through 2027-12-31", &events).expect("it is cut"), "2027-12-31");
+    let both = import_exactly("", &[b"2027-12-24", b"2028-04-14"]).expect("the first ends earlier");
+    assert_eq!(both.covers_until, "2027-12-31");
+}
+
+#[test]
 fn year_in_its_own_column_belongs_to_the_date() {
     for text in [
         "Year,Day,Holiday\n2030,04-19,Spring\n2030,12-24 to 01-02,Winter",

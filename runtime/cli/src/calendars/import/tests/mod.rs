@@ -22,8 +22,14 @@ struct Output {
     stderr: String,
 }
 
-/// Imports on 2027-01-01, on a machine in Tokyo. In `flags`, `~` is a space inside a value.
+/// Like [`import_exactly`], but accepts that the few dates of a test fill their year.
 fn import(flags: &str, files: &[&[u8]]) -> Result<Output, String> {
+    let accepted = (2020..2040).map(|year| format!(" --accept end~of~{year}"));
+    import_exactly(&(flags.to_owned() + &accepted.collect::<String>()), files)
+}
+
+/// Imports on 2027-01-01, on a machine in Tokyo. In `flags`, `~` is a space inside a value.
+fn import_exactly(flags: &str, files: &[&[u8]]) -> Result<Output, String> {
     let flags = flags.split_whitespace().map(|word| word.replace('~', " "));
     let words = ["import", "bank", "-"].map(str::to_owned).into_iter().chain(flags);
     let args = Command::try_parse_from(words).expect("valid arguments").args;
