@@ -260,6 +260,9 @@ export function many(verb, chosen, seen, command) {
   };
   const bound = seen.capped ? 'more than ' : seen.partial ? 'at least ' : '';
   const tasks = bound + amount(seen.count, seen.schedule_count);
+  // A count that stopped at its limit may not have reached the schedules.
+  const oneOff = chosen.filter?.one_off || chosen.filter?.recurring === false;
+  const pausesSchedules = verb === 'pause' && (seen.schedule_count || (seen.capped && !oneOff));
   const body = { ...chosen, as_of: seen.as_of, seen: seen.seen };
   /** @type {import('./api.js').Wish} */
   const wish = { method: 'POST', path: `/v1/tasks/${verb}`, body };
@@ -268,6 +271,7 @@ export function many(verb, chosen, seen, command) {
     explains: [
       verb === 'erase' &&
         'Deletes the finished tasks, and removes their payloads, results and logs from history. This cannot be undone.',
+      pausesSchedules && 'Matching schedules do not fire until you resume them.',
       'Tasks that are created or changed after this dialog opened are not affected.',
       (seen.kept_schedules || seen.kept_steps) && 'Neither are schedules and their steps.',
       seen.refused && `${count(seen.refused, 'other task')} will be rejected.`,

@@ -87,6 +87,17 @@ test('a bulk action names its schedules, and says when tasks may be missing', ()
   }
 });
 
+test('a pause by filter says that it stops schedules, also if the count did not reach them', () => {
+  const queue = { filter: { queue: 'mail' } };
+  const act = many('pause', queue, { count: 3, schedule_count: 1, schedules: ['weekly'] }, []);
+  assert.equal(act.button, 'Pause 2 one-off tasks and 1 schedule');
+  assert.match(act.explains, /schedules do not fire until.*dtask task resume weekly/);
+  const capped = { count: 10_000, capped: true, schedule_count: 0 };
+  assert.match(many('pause', queue, capped, []).explains, /schedules do not fire/);
+  assert.doesNotMatch(many('pause', { filter: { one_off: true } }, capped, []).explains, /schedules/);
+  assert.doesNotMatch(many('pause', queue, { count: 3, schedule_count: 0 }, []).explains, /schedules/);
+});
+
 test('a time axis shortens long waits and keeps the proportions of steps', () => {
   const DAY = 86_400_000;
   const step = { start: 0, end: 200, isWork: true };
