@@ -12,7 +12,7 @@ const RETRY_AFTER_MS: u64 = 1_000;
 
 static SHORTAGE: RwLock<Option<Shortage>> = RwLock::new(None);
 
-/// Why a node has no memory for new work. `limit` is the cgroup's limit in bytes.
+/// Why a node has no memory for new work. `limit` is that of its cgroup or machine, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage {
     /// The process uses its whole share of the limit.
@@ -27,8 +27,8 @@ impl fmt::Display for Shortage {
             Self::Process { limit } => write!(
                 f,
                 "the node has used the share of its {} MiB memory limit that is available for \
-                 tasks, and rejects new tasks; add workers, cancel tasks, or raise the memory \
-                 limit of every node",
+                 tasks, and rejects new tasks; add workers, cancel tasks, or give every node \
+                 more memory",
                 limit >> 20
             ),
             Self::Cgroup { limit } => write!(

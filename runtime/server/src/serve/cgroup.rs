@@ -1,6 +1,7 @@
 //! Reads the memory limit of this process's control group (cgroup v1 or v2), and its memory use.
 //!
-//! On a system without cgroups the files are missing, so there is no limit.
+//! The machine's memory is the limit unless a cgroup has a lower one. On a system without `/proc`
+//! the files are missing, so there is no limit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,19 +36,19 @@ const VERSIONS: [Version; 2] = [
     },
 ];
 
-/// The cgroup with the lowest memory limit among this process's own and its ancestors.
+/// The lowest memory limit among this process's cgroup, its ancestors and the machine.
 #[derive(Debug)]
 pub(super) struct Cgroup {
     /// The limit in bytes.
     pub(super) limit: u64,
-    directory: PathBuf,
-    version: &'static Version,
+    /// The cgroup that has this limit, or `None` for the machine.
+    group: Option<(PathBuf, &'static Version)>,
 }
 
 impl Cgroup {
     /// Finds the cgroup in the file system at `root`. Returns `None` if there is no limit.
     pub(super) fn find(root: &Path) -> Option<Self> {
-        let memberships = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
+        let memberships = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
         let limited = VERSIONS.iter().flat_map(|version| {
             // A container may see its own cgroup at the mount point while `/proc/self/cgroup` has
             // the host's path. The walk up to the mount point covers that case too.
@@ -56,15 +57,19 @@ impl Cgroup {
                 let directory = root.join(version.mount).join(path);
                 let limit = fs::read_to_string(directory.join(version.limit_file)).ok()?;
                 let limit = limit.trim().parse().ok().filter(|it| (1..UNLIMITED).contains(it))?;
-                Some(Self { limit, directory, version })
+                Some(Self { limit, group: Some((directory, version)) })
             })
         });
-        limited.min_by_key(|cgroup| cgroup.limit)
+        let limit = sum(&root.join("proc/meminfo"), &["MemTotal:"]) << 10;
+        let machine = (limit > 0).then_some(Self { limit, group: None });
+        limited.chain(machine).min_by_key(|cgroup| cgroup.limit)
     }
 
-    /// The bytes that all processes of the cgroup use, without the page cache.
+    /// The bytes that all processes of the cgroup use, without the page cache. It is 0 for the
+    /// machine, where unrelated programs must not make a small node refuse work.
     pub(super) fn used(&self) -> u64 {
-        sum(&self.directory.join("memory.stat"), self.version.unreclaimable)
+        let Some((directory, version)) = &self.group else { return 0 };
+        sum(&directory.join("memory.stat"), version.unreclaimable)
     }
 }
 
@@ -130,6 +135,17 @@ mod tests {
             ("sys/fs/cgroup/memory/memory.stat", "rss 1\ntotal_cache 900\ntotal_rss 400\n"),
         ];
         assert_eq!(found(&files), Some((2000, 400)));
+    }
+
+    #[test]
+    fn memory_of_the_machine_is_the_limit_unless_a_cgroup_has_less() {
+        let machine = ("proc/meminfo", "MemTotal:  4 kB\nMemFree:  1 kB\n");
+        assert_eq!(found(&[machine]), Some((4096, 0)));
+        for (max, limit) in [("max", 4096), ("9000", 4096), ("1000", 1000)] {
+            let files =
+                [machine, ("proc/self/cgroup", "0::/\n"), ("sys/fs/cgroup/memory.max", max)];
+            assert_eq!(found(&files), Some((limit, 0)), "{max}");
+        }
     }
 
     #[test]

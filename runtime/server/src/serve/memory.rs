@@ -1,4 +1,5 @@
-//! Keeps a scheduler process below its cgroup's memory limit by refusing new work early.
+//! Keeps a scheduler process below the memory limit of its cgroup or machine by refusing new work
+//! early.
 //!
 //! The thresholds are explained in docs/reference/limits.md and docs/internals/overload.md.
 
@@ -49,7 +50,7 @@ pub(super) fn fit_defaults(config: &mut ServeConfig) {
         limit_mib = limit >> 20,
         refuses_work_at_mib = percent(limit, PROCESS_PERCENT) >> 20,
         history_memory_mib = config.outbox_bytes_max >> 20,
-        "found a cgroup memory limit"
+        "found the memory limit"
     );
 }
 
