@@ -94,7 +94,7 @@ impl Parameters {
         {
             parameters.set("sslmode", "require".to_owned());
         }
-        // A missing file of this kind can turn a check off instead of failing the connection.
+        // Such a path would otherwise fail only at each connection.
         for name in ["sslrootcert", "sslcrl"] {
             let path = parameters.get(name).unwrap_or_default();
             ensure!(
@@ -103,9 +103,10 @@ impl Parameters {
             );
         }
         for variable in ["PGSSLCRLDIR", "PGREQUIREPEER"] {
-            if environment(variable).is_some_and(|value| !value.is_empty()) {
-                parameters.warnings.push(format!("{variable} is not supported and is ignored"));
-            }
+            ensure!(
+                environment(variable).is_none_or(|value| value.is_empty()),
+                "{variable} is not supported, so its check would be skipped; unset it"
+            );
         }
         Ok(parameters)
     }

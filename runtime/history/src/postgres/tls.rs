@@ -85,10 +85,6 @@ impl PemSource {
         sections.map(Some).with_context(|| format!("{} is not valid PEM", self.describe(name)))
     }
 
-    fn is_missing(&self) -> bool {
-        matches!(self, Self::File(path) if path.try_exists().is_ok_and(|exists| !exists))
-    }
-
     fn describe(&self, name: &str) -> String {
         match self {
             Self::Default(path) | Self::File(path) => format!("{name} ({})", path.display()),
@@ -113,6 +109,13 @@ impl Tls {
             !trusts_system || mode == Mode::VerifyFull,
             "sslrootcert=system requires sslmode=verify-full, because anyone can get a certificate \
              from a public CA"
+        );
+        ensure!(
+            parameters.get("sslrootcert").is_none()
+                || mode == Mode::Disable
+                || mode >= Mode::Require,
+            "sslrootcert is set, but this sslmode does not check the server's certificate; add \
+             sslmode=verify-full"
         );
         let negotiations = [("postgres", false), ("direct", true)];
         let is_direct = parameters.choice("sslnegotiation", &negotiations)? == Some(true);
@@ -146,20 +149,6 @@ impl Tls {
         })
     }
 
-    /// A message for the log if `sslrootcert` is given but has no effect.
-    pub(super) fn warning(&self) -> Option<String> {
-        let is_given = matches!(self.root, PemSource::File(_) | PemSource::Inline(_));
-        (is_given && !self.may_verify()).then(|| {
-            "sslrootcert in the history URL has no effect and the server's certificate is not \
-             checked; use sslmode=verify-full and a file that exists"
-                .to_owned()
-        })
-    }
-
-    fn may_verify(&self) -> bool {
-        self.mode > Mode::Require || self.mode == Mode::Require && !self.root.is_missing()
-    }
-
     /// The configuration for a connection to `host`. Fails if a certificate or key is unreadable.
     pub(super) fn config(&self, host: &str) -> Result<ClientConfig> {
         let provider = Arc::new(ring_provider());
@@ -181,7 +170,7 @@ impl Tls {
 
     /// What the server's certificate must satisfy, or `None` if it is not checked.
     fn trust(&self, host: &str) -> Result<Option<Trust>> {
-        if !self.may_verify() {
+        if self.mode < Mode::Require {
             return Ok(None);
         }
         let (roots, description) = if self.trusts_system {

@@ -56,8 +56,7 @@ impl PostgresUrl {
         let parameters = syntax::split(rest.trim_end()).map_err(invalid)?;
         let parameters = Parameters::collect(parameters, environment).map_err(invalid)?;
         let settings = PgSettings::new(&parameters, environment).map_err(invalid)?;
-        let mut warnings = parameters.warnings;
-        warnings.extend(settings.tls.warning());
+        let warnings = parameters.warnings;
         // Also hide the percent-decoded form.
         let plain = |secret: &str| percent_decode_str(secret).decode_utf8_lossy().into();
         let plain: Vec<Box<str>> = secrets.iter().map(|secret| plain(secret)).collect();

@@ -124,13 +124,14 @@ async fn server_certificates_are_verified_as_by_psql() {
         ("?sslmode=verify-ca&sslrootcert=~/ca.crt&host=127.0.0.1", Tls),
         ("?sslmode=verify-ca&sslrootcert=~/other.crt", UNTRUSTED),
         ("?sslmode=require&sslrootcert=~/other.crt", UNTRUSTED),
-        ("?sslmode=require&sslrootcert=~/missing.crt", Tls),
+        // psql would not check the certificate.
+        ("?sslmode=require&sslrootcert=~/missing.crt", DtaskOnly(&Refused("missing.crt"))),
         ("?sslmode=verify-ca&sslrootcert=~/missing.crt", Refused("missing.crt")),
         ("?sslmode=require&sslrootcert=~/passwords", Refused("not valid PEM")),
         ("?sslmode=verify-full", Refused("Mozilla")),
         ("?sslrootcert=system", DtaskOnly(&Refused("system"))),
         // psql would continue without TLS.
-        ("?sslrootcert=~/other.crt", DtaskOnly(&Tls)),
+        ("?sslrootcert=~/other.crt", DtaskOnly(&Refused("verify-full"))),
     ])
     .await;
     lab.home = "home";

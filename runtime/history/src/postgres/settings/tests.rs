@@ -97,7 +97,17 @@ fn ignored_parameters_give_warnings_without_their_values() {
     let warnings = |rest| parse(rest, &[]).expect(rest).warnings().to_vec();
     let ignored = warnings("db?keepalives=1&pasword=s3cretword&password=a%26b&s3cretrest");
     assert!(ignored.len() == 3 && !ignored.concat().contains("s3cret"), "{ignored:?}");
-    assert_eq!(warnings("db?sslrootcert=Cargo.toml").len(), 1);
-    assert_eq!(warnings("db?sslmode=require&sslrootcert=missing.pem").len(), 1);
-    assert_eq!(warnings("db?sslmode=require&sslrootcert=Cargo.toml").len(), 0);
+}
+
+#[test]
+fn check_of_the_server_that_would_be_skipped_is_refused() {
+    for (rest, environment, cause) in [
+        ("db?sslrootcert=Cargo.toml", &[][..], "add sslmode=verify-full"),
+        ("db?sslmode=allow", &[("PGSSLROOTCERT", "Cargo.toml")], "add sslmode=verify-full"),
+        ("db", &[("PGREQUIREPEER", "postgres")], "PGREQUIREPEER is not supported"),
+    ] {
+        let error = format!("{:#}", parse(rest, environment).map(drop).expect_err(rest));
+        assert!(error.contains(cause), "{error}");
+    }
+    assert!(parse("db?sslmode=disable&sslrootcert=Cargo.toml", &[]).is_ok());
 }
