@@ -82,9 +82,10 @@ fn cluster_without_a_key_shows_what_changed() -> Result<()> {
     ensure!(!is_ok && error.contains(r#"--action: "edit" is not an action"#), "{error}");
     for list in ["audit", "executions", "runs", "task runs broken"] {
         let reversed = ["--server", &cluster.servers(), "--from", "-1h", "--to", "-2h"];
-        let notes = dtask().args(list.split(' ')).args(reversed).output()?.stderr;
-        let notes = String::from_utf8(notes)?;
-        ensure!(notes.contains("--from is later than --to"), "{list}: {notes}");
+        let output = dtask().args(list.split(' ')).args(reversed).output()?;
+        let error = String::from_utf8(output.stderr)?;
+        ensure!(error.contains("--from is later than --to"), "{list}: {error}");
+        assert_eq!(output.status.code(), Some(2), "{list}");
     }
 
     let pause = cluster.until("the automatic pause", PATIENCE, |cluster| {

@@ -7,8 +7,8 @@ use dtask_proto::json::duration;
 use dtask_proto::v1;
 
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::show::out::{self, Printer, table};
+use crate::failure::{Failure, code};
+use crate::show::out::{Printer, table};
 use crate::show::tables;
 use crate::task::{parse, runs};
 
@@ -61,8 +61,12 @@ impl StatsArgs {
             .await?;
         out.check_complete(stats.partial, stats.rows.is_empty())?;
         out.show(&stats, |stats| stats_table(&stats.rows))?;
-        if out.is_table() && stats.more {
-            out::note("note: the result is truncated; use a shorter period or a larger --step");
+        if stats.more {
+            return Err(Failure::new(
+                code::REFUSED,
+                "the result has too many rows, and is truncated",
+            )
+            .hint("use a shorter period or a larger --step"));
         }
         Ok(())
     }

@@ -112,14 +112,15 @@ pub(crate) fn time_option(field: &str, text: Option<&String>) -> Result<Option<i
     Ok(text.map(read).transpose()?)
 }
 
-/// Parses `--from` and `--to`, and warns if nothing can be between them.
+/// Parses `--from` and `--to`, and fails if nothing can be between them.
 pub(crate) fn time_range(
     from: Option<&String>,
     to: Option<&String>,
 ) -> Result<(Option<i64>, Option<i64>), Failure> {
     let (from, to) = (time_option("from", from)?, time_option("to", to)?);
     if from.zip(to).is_some_and(|(from, to)| from > to) {
-        out::note("warning: --from is later than --to, so nothing can match");
+        return Err(Failure::usage("--from is later than --to, so nothing can match")
+            .hint("swap them, or pass an earlier --from"));
     }
     Ok((from, to))
 }
