@@ -126,11 +126,7 @@ export class Delivery {
     const retry = rows[0]!.tries !== 0;
     try {
       this.checkLease();
-      const { results } = await calls.ask(
-        SubmitEncoded,
-        { tasks: rows.map(specOf), retry },
-        { signal },
-      );
+      const { results } = await calls.ask(SubmitEncoded, { tasks: rows.map(specOf), retry }, { signal });
       for (const [at, row] of rows.entries()) {
         const { error } = results[at]!;
         outcomes.set(row.seq, error ? outcomeOf(errorOf(error), row) : 'accepted');

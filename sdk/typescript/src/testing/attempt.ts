@@ -247,7 +247,11 @@ export async function run<Input, Output, Parsed = Input>(
     if (tried.againAfter !== undefined) {
       if (++agains > AGAINS_MAX)
         throw new Error(`${task.type} keeps throwing Again; test a single attempt with attempt() instead`);
-    } else if (tried.isFinal || (isAtMostOnce && tried.outcome === 'timed_out') || number - agains > retries) {
+    } else if (
+      tried.isFinal ||
+      (isAtMostOnce && tried.outcome === 'timed_out') ||
+      number - agains > retries
+    ) {
       throw new TaskFailed(
         taskId,
         1,
