@@ -8,6 +8,7 @@ import stat
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -75,7 +76,7 @@ def test_failed_put_returns_no_reference_and_keeps_the_earlier_file(
     monkeypatch.setattr(os, "fsync", full)
     with pytest.raises(dtask.StoreError, match="STORE_UNAVAILABLE.*No space"):
         blobs.save(store, DATA)
-    assert os.listdir(Path(store.path, KEY[:2])) == [KEY] and store.get(KEY) == DATA
+    assert [it.name for it in Path(store.path).rglob(f"{KEY}*")] == [KEY] and store.get(KEY) == DATA
 
 
 def test_put_syncs_the_file_and_each_new_folder(store: blobs.Folder, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -86,15 +87,53 @@ def test_put_syncs_the_file_and_each_new_folder(store: blobs.Folder, monkeypatch
     assert synced == [it.stat().st_ino for it in (file, *list(file.parents)[:4])]
 
 
-def test_put_follows_the_umask_and_renews_the_age(store: blobs.Folder) -> None:
-    file, before = Path(store.path, KEY[:2], KEY), os.umask(0o027)
+def test_put_renews_the_age(store: blobs.Folder) -> None:
+    file = Path(store.path, KEY[:2], KEY)
+    store.put(KEY, DATA)
+    os.utime(file, (0, 0))
+    store.put(KEY, DATA)
+    assert file.stat().st_mtime > 0
+
+
+def modes_after_put(folder: Path, umask: int) -> list[int]:
+    before = os.umask(umask)
     try:
-        store.put(KEY, DATA)
-        os.utime(file, (0, 0))
-        store.put(KEY, DATA)
+        blobs.Folder(folder).put(KEY, DATA)
     finally:
         os.umask(before)
-    assert stat.S_IMODE(file.stat().st_mode) == 0o640 and file.stat().st_mtime > 0
+    return [stat.S_IMODE(it.stat().st_mode) for it in (folder, folder / KEY[:2], folder / KEY[:2] / KEY)]
+
+
+def test_new_folder_is_private(tmp_path: Path) -> None:
+    assert modes_after_put(tmp_path / "new" / "store", umask=0) == [0o700, 0o700, 0o600]
+
+
+@pytest.mark.parametrize("mode", [0o700, 0o750, 0o755, 0o2770])
+@pytest.mark.parametrize("umask", [0, 0o077])
+def test_files_get_the_group_and_permissions_of_an_existing_folder(tmp_path: Path, mode: int, umask: int) -> None:
+    owner = (65534, 65533) if os.geteuid() == 0 else (os.geteuid(), max([os.getegid(), *os.getgroups()]))
+    os.chown(tmp_path, *owner)
+    tmp_path.chmod(mode)
+    assert modes_after_put(tmp_path, umask) == [mode, mode, mode & 0o666]
+    assert {(it.stat().st_uid, it.stat().st_gid) for it in tmp_path.rglob("*")} == {owner}
+
+
+@pytest.mark.parametrize("modes", [[0o750, 0o755, 0o644], [0o771, 0o711, 0o600]])
+def test_writer_outside_the_group_shares_files_only_if_the_folder_keeps_others_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, modes: list[int]
+) -> None:
+    fstat = os.fstat
+    tmp_path.chmod(modes[0])
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fstat", lambda it: SimpleNamespace(st_gid=-1, st_mode=fstat(it).st_mode))
+        assert modes_after_put(tmp_path, umask=0) == modes
+
+
+def test_existing_shard_keeps_its_readers(tmp_path: Path) -> None:
+    (tmp_path / KEY[:2]).mkdir()
+    (tmp_path / KEY[:2]).chmod(0o755)
+    tmp_path.chmod(0o770)
+    assert modes_after_put(tmp_path, umask=0) == [0o770, 0o775, 0o660]
 
 
 def test_concurrent_puts_never_show_a_partial_file(store: blobs.Folder) -> None:
