@@ -173,6 +173,7 @@ fn workers() -> Sessions {
             lease: LEASE_TTL,
             durable: false,
             app: "".into(),
+            urls: None,
         };
         assert!(sessions.hello(NOW, SessionId(worker), hello, &mut Outbox::new()));
         sessions.session_mut(SessionId(worker)).expect("it is there").active = true;

@@ -178,6 +178,7 @@ impl Cluster {
                 lease: LEASE_TTL,
                 durable: false,
                 app: "".into(),
+                urls: None,
             };
             self.step(Input::Worker {
                 session: SessionId(worker),

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use crate::limits;
 use crate::spec::TraceContext;
+use crate::spec::destination::AllowedUrls;
 use crate::spec::durable::{JournalEntry, JournalWrite, JournalWritten, Suspension};
 use crate::spec::error_class;
 use crate::spec::task::defaults;
@@ -119,6 +120,8 @@ pub struct Hello {
     pub durable: bool,
     /// The name of the application that defines `kinds`, or empty.
     pub app: Box<str>,
+    /// Where the worker may send the requests of `http` tasks. With `None`, it takes all of them.
+    pub urls: Option<Box<AllowedUrls>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

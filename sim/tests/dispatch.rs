@@ -1,5 +1,6 @@
 //! Compares the leader with the reference planner on random workloads that have many more queues,
-//! label sets and workers than a simulated cluster.
+//! label sets and workers than a simulated cluster. Only these workloads have workers with lists of
+//! allowed URLs (S145, L30).
 #![cfg(not(madsim))]
 
 use std::collections::BTreeMap;
@@ -17,13 +18,16 @@ use dtask_core::machine::{Machine as _, Outbox};
 use dtask_core::node::{Input, Node, NodeConfig};
 use dtask_core::rng::Rng;
 use dtask_core::spec::ConditionsDraft;
+use dtask_core::spec::destination::AllowedUrls;
 use dtask_core::spec::{AttemptOutcome, NewTask, Rate, TaskDraft};
 use dtask_core::state::{LimitsPatch, Patch};
 use dtask_core::time::{Instant, Now, Timestamp};
-use dtask_sim::check::planner::ReferencePlanner;
+use dtask_sim::check::planner::{ReferencePlanner, read_destination};
 
 const QUEUES: [&str; 8] = ["a", "b", "c", "d", "shop/a", "shop/b", "shop/c", "bank/a"];
-const KINDS: [&str; 3] = ["x", "y", "z"];
+const KINDS: [&str; 3] = ["x", "http", "z"];
+/// Destinations, and prefixes of them. No worker lists the last one.
+const URLS: [&str; 6] = ["a/", "a/1/", "a/1/x/", "a/2/", "b/", "c/"];
 /// Sorted by name.
 const LABELS: [(&str, &str); 4] = [("disk", "ssd"), ("gpu", "1"), ("os", "a"), ("worker", "w1")];
 const WORKERS: u64 = 24;
@@ -39,6 +43,11 @@ struct Workload {
     unsynced: Option<u64>,
     /// The session and the running attempts of each connected worker.
     workers: BTreeMap<u64, (SessionId, Vec<Token>)>,
+    /// The allowed URLs of each worker. They never change, because a new session of a worker
+    /// inherits its attempts.
+    urls: BTreeMap<u64, Option<AllowedUrls>>,
+    /// The submitted tasks, for edits of their payloads.
+    tasks: Vec<NewTask>,
     /// Numbers the tasks and the sessions.
     serial: u64,
     starts: usize,
@@ -48,6 +57,7 @@ impl Workload {
     fn new(seed: u64, observer: fn() -> Box<dyn DispatchObserver>) -> Self {
         let incarnation = Incarnation(1);
         let config = NodeConfig::new(NodeId(1), vec![NodeId(1)], incarnation, seed);
+        let config = NodeConfig { read_destination, ..config };
         let disk = Recovered { boot_count: 1, incarnation, ..Recovered::default() };
         Self {
             node: Node::new(config, disk),
@@ -57,6 +67,8 @@ impl Workload {
             observer,
             unsynced: None,
             workers: BTreeMap::new(),
+            urls: BTreeMap::new(),
+            tasks: Vec::new(),
             serial: 0,
             starts: 0,
         }
@@ -82,8 +94,17 @@ impl Workload {
                 Effect::Persist(persist) => self.unsynced = Some(persist.n),
                 Effect::ToWorker { session, frame: LeaderFrame::Open(attempts) } => {
                     self.starts += attempts.len();
-                    if let Some(worker) = self.workers.values_mut().find(|it| it.0 == session) {
-                        worker.1.extend(attempts.iter().map(|attempt| attempt.token));
+                    let Some((number, worker)) =
+                        self.workers.iter_mut().find(|it| it.1.0 == session)
+                    else {
+                        continue;
+                    };
+                    worker.1.extend(attempts.iter().map(|attempt| attempt.token));
+                    for attempt in attempts.iter().filter(|it| &*it.kind == "http") {
+                        let pair =
+                            self.urls[number].as_ref().zip(read_destination(&attempt.payload));
+                        let is_allowed = pair.is_none_or(|(urls, to)| urls.allows(&to));
+                        assert!(is_allowed, "S145: worker {number} does not allow {attempt:?}");
                     }
                 }
                 _ => {}
@@ -100,6 +121,12 @@ impl Workload {
         items.iter().copied().filter(|_| self.rng.chance(1, whole)).collect()
     }
 
+    /// A destination, or sometimes a payload without one.
+    fn payload(&mut self) -> Bytes {
+        let url = self.pick(&URLS);
+        if self.rng.chance(1, 10) { "1".into() } else { format!("\"{url}\"").into() }
+    }
+
     fn task(&mut self) -> NewTask {
         self.serial += 1;
         let mut conditions = ConditionsDraft::default();
@@ -110,6 +137,7 @@ impl Workload {
             conditions.broadcast = self.rng.chance(1, 40);
         }
         let draft = TaskDraft {
+            payload: self.payload(),
             id: &self.serial.to_string(),
             kind: self.pick(&KINDS),
             queue: self.pick(&QUEUES),
@@ -119,7 +147,9 @@ impl Workload {
             conditions,
             ..TaskDraft::default()
         };
-        draft.check().expect("the task is valid")
+        let task = draft.check().expect("the task is valid");
+        self.tasks.push(task.clone());
+        task
     }
 
     fn connect(&mut self, worker: u64) {
@@ -133,6 +163,13 @@ impl Workload {
         };
         let labels = self.subset(&LABELS[..3], 2);
         let kinds = self.rng.range(2, 4) as usize;
+        let [allowed, excluded] = [2, 8].map(|whole| {
+            Vec::from_iter(self.subset(&URLS[..5], whole).into_iter().map(Box::<str>::from))
+        });
+        // The first workers have no list, so that classes are split while they have runs.
+        let urls =
+            (self.serial > 60 && !allowed.is_empty()).then_some(AllowedUrls { allowed, excluded });
+        let urls = self.urls.entry(worker).or_insert(urls).clone();
         let hello = Hello {
             name: format!("w{worker}").into(),
             instance: InstanceId(worker + 1),
@@ -145,6 +182,7 @@ impl Workload {
             lease: LEASE_TTL,
             durable: false,
             app: "".into(),
+            urls: urls.map(Box::new),
         };
         self.workers.insert(worker, (session, Vec::new()));
         self.step(Input::Worker { session, frame: WorkerFrame::Hello(hello) });
@@ -199,6 +237,12 @@ impl Workload {
                     ..LimitsPatch::default()
                 };
                 Mutation::SetQueueLimits { queue, new }
+            }
+            6 | 7 if !self.tasks.is_empty() => {
+                let back = self.rng.below(self.tasks.len().min(30) as u64) as usize;
+                let task = self.tasks[self.tasks.len() - 1 - back].clone();
+                let task = Box::new(NewTask { payload: self.payload(), ..task });
+                Mutation::Update { task, expected: Default::default() }
             }
             _ => {
                 let id = self.rng.below(self.serial).to_string().into();

@@ -194,7 +194,10 @@ impl Consensus {
             }
             next = next + tick;
             match &mut self.stage {
-                ConsensusStage::Running(group) if self.halt.is_none() => group.tick(),
+                ConsensusStage::Running(group) if self.halt.is_none() => {
+                    group.tick();
+                    group.follow_restart(now.mono);
+                }
                 ConsensusStage::Bootstrapping { tick, .. } => *tick += 1,
                 ConsensusStage::Running(_) => {}
             }
@@ -215,6 +218,14 @@ impl Consensus {
     pub fn refused(&mut self, now: Now, id: NodeId) {
         if let ConsensusStage::Running(group) = &mut self.stage {
             group.refused(now.mono, id, self.config.tick);
+        }
+    }
+
+    /// Reports that a peer's process has restarted. If that is the leader, an election starts at
+    /// once (P3.10).
+    pub fn restarted(&mut self, now: Now, id: NodeId) {
+        if let ConsensusStage::Running(group) = &mut self.stage {
+            group.restarted(now.mono, id, self.config.tick);
         }
     }
 

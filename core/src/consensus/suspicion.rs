@@ -6,9 +6,13 @@
 //! 1. After [`GRACE`] it forgets the leader, so that it grants pre-votes to others.
 //! 2. A little later, in the order of node ids, it asks for pre-votes itself.
 //!
-//! A quorum must therefore agree before a term begins, and one broken link changes nothing. Each
-//! step needs a new report, and any message from the leader ends the suspicion. Safety does not
-//! depend on any of this, because no read or lease relies on the time that an election takes.
+//! A leader that restarts at once refuses too few connections for that. But a restarted process no
+//! longer leads, so a follower that hears of the restart takes both steps without the delay.
+//!
+//! A quorum must therefore agree before a term begins, and one broken link changes nothing. Until
+//! a restart is known, each step needs a new report, and any message from the leader ends the
+//! suspicion. Safety does not depend on any of this, because no read or lease relies on the time
+//! that an election takes.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -40,7 +44,12 @@ pub(super) struct LinkFailures {
 struct Suspicion {
     leader: NodeId,
     term: u64,
-    since: Instant,
+    /// When this node forgets the leader.
+    forgets_at: Instant,
+    /// When it asks for pre-votes.
+    campaigns_at: Instant,
+    /// The leader's process has restarted. Ticks then replace the reports.
+    has_restarted: bool,
     /// When the minimum election timeout ends. From then on only the usual rules apply.
     until: Instant,
     /// Another voter, whose log is at least as new, has asked for pre-votes.
@@ -61,30 +70,65 @@ impl LinkFailures {
 impl RaftGroup {
     /// Handles a report that the process of `peer` is not listening. `tick` is a Raft tick's length.
     pub(super) fn refused(&mut self, now: Instant, peer: NodeId, tick: Duration) {
+        if self.suspect(now, peer, tick).is_some() && self.has_intact_quorum(peer) {
+            self.act_on_suspicion(now);
+        }
+    }
+
+    /// Handles the news that the process of `peer` has restarted. Upholds L31.
+    pub(super) fn restarted(&mut self, now: Instant, peer: NodeId, tick: Duration) {
+        let turn = now + self.head_starts(peer);
+        if let Some(suspicion) = self.suspect(now, peer, tick) {
+            (suspicion.has_restarted, suspicion.forgets_at) = (true, now);
+            suspicion.campaigns_at = suspicion.campaigns_at.min(turn);
+            self.act_on_suspicion(now);
+        }
+    }
+
+    /// Continues to replace a leader that has restarted. Call it after each tick.
+    pub(super) fn follow_restart(&mut self, now: Instant) {
+        let term = self.raw.raft.term;
+        if self.links.suspicion.as_ref().is_some_and(|it| it.has_restarted && it.term == term) {
+            self.act_on_suspicion(now);
+        }
+    }
+
+    /// The suspicion of `peer` in this term, which begins now if that is the leader.
+    fn suspect(&mut self, now: Instant, peer: NodeId, tick: Duration) -> Option<&mut Suspicion> {
         let raft = &self.raw.raft;
         let term = raft.term;
         self.links.suspicion.take_if(|it| it.term != term);
         if self.links.suspicion.is_none() && raft.leader_id == peer.0 {
             let left = self.election_ticks.saturating_sub(raft.election_elapsed + 1);
-            let until = now + tick * u32::try_from(left).unwrap_or(0);
-            self.links.suspicion =
-                Some(Suspicion { leader: peer, term, since: now, until, yields: false });
+            let grace = if Bug::ReloadDeposesLeader.is_on() { Duration::ZERO } else { GRACE };
+            self.links.suspicion = Some(Suspicion {
+                leader: peer,
+                term,
+                forgets_at: now + grace,
+                // The first voter waits for one more report, by which time the others have had theirs.
+                campaigns_at: now + grace + PEER_PROBE_INTERVAL / 2 + self.head_starts(peer),
+                has_restarted: false,
+                until: now + tick * u32::try_from(left).unwrap_or(0),
+                yields: false,
+            });
         }
-        let Some(suspicion) = self.links.suspicion.as_ref().filter(|it| it.leader == peer) else {
-            return;
-        };
-        let grace = if Bug::ReloadDeposesLeader.is_on() { Duration::ZERO } else { GRACE };
-        let waited = now.since(suspicion.since);
-        if waited < grace || now >= suspicion.until || !self.has_intact_quorum(peer) {
-            return;
-        }
-        // The first voter waits for one more report, by which time the others have had theirs.
-        let ahead = self.members.voters().filter(|id| *id != peer && *id < self.id).count();
-        let turn = grace + PEER_PROBE_INTERVAL / 2 + STAGGER * u32::try_from(ahead).unwrap_or(0);
-        let campaigns = waited >= turn && !suspicion.yields && self.may_campaign_early();
+        self.links.suspicion.as_mut().filter(|it| it.leader == peer)
+    }
+
+    /// How long this node lets the voters with lower ids try to replace `leader`.
+    fn head_starts(&self, leader: NodeId) -> Duration {
+        let ahead = self.members.voters().filter(|id| *id != leader && *id < self.id).count();
+        STAGGER * u32::try_from(ahead).unwrap_or(0)
+    }
+
+    fn act_on_suspicion(&mut self, now: Instant) {
+        let is_due = |it: &&Suspicion| (it.forgets_at..it.until).contains(&now);
+        let Some(suspicion) = self.links.suspicion.as_ref().filter(is_due) else { return };
+        let campaigns =
+            now >= suspicion.campaigns_at && !suspicion.yields && self.may_campaign_early();
         self.raw.raft.leader_id = raft::INVALID_ID;
         if campaigns {
-            // A pre-vote changes no term, so it is repeated with each report.
+            // A pre-vote changes no term, so it is repeated with each report or tick.
             #[expect(clippy::disallowed_methods, reason = "`may_campaign_early` upholds P3.4")]
             let _ = self.call(raft::RawNode::campaign);
         }
@@ -97,7 +141,12 @@ impl RaftGroup {
         kind: MessageType,
         message: &RaftMessage,
     ) {
-        self.links.suspicion.take_if(|it| it.leader == from);
+        // A leader that has restarted still votes.
+        let leads = matches!(
+            kind,
+            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+        );
+        self.links.suspicion.take_if(|it| it.leader == from && (leads || !it.has_restarted));
         let Some(suspicion) = self.links.suspicion.as_mut().filter(|it| !it.yields) else { return };
         let raft = &self.raw.raft;
         // On a slow link, two voters can each ask before the other's request arrives. If both went

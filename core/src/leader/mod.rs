@@ -62,6 +62,7 @@ use crate::effect::{Effect, LogEvent};
 use crate::id::{ClusterId, NodeId, Ticket};
 use crate::machine::{Deadline, Outbox, WakeTime};
 use crate::member::{LEVEL_FLOOR, NodeInfo};
+use crate::spec::destination::DestinationReader;
 use crate::state::State;
 use crate::time::{Instant, Now, Timestamp};
 
@@ -134,6 +135,12 @@ impl Leader {
             roster,
             faults: FaultMonitor::default(),
         }
+    }
+
+    /// Lets the leader give each `http` run to a worker that allows its URL.
+    #[must_use]
+    pub fn with_destinations(self, read: DestinationReader) -> Self {
+        Self { dispatcher: Dispatcher::new(read), ..self }
     }
 
     /// Starts to serve. An entry of this term must be applied, so that `state` has every committed

@@ -274,7 +274,8 @@ impl Node {
             history_pacing: self.config.history_pacing,
         };
         self.sampler.lead(term);
-        self.leader = Some(Box::new(Leader::new(terms, term, now)));
+        let leader = Leader::new(terms, term, now).with_destinations(self.config.read_destination);
+        self.leader = Some(Box::new(leader));
         if self.is_stopping() {
             self.transfer_to_successor();
         }

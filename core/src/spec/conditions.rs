@@ -11,10 +11,13 @@ use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 
 /// The task type of the notifications that are sent for a [`NotifyEvent`].
-pub const NOTIFY_KIND: &str = "http";
+pub const NOTIFY_KIND: &str = super::destination::HTTP_KIND;
 pub const NOTIFY_QUEUE: &str = "notify";
 /// The prefix of the label `worker=NAME`, which every worker has implicitly.
 pub const WORKER_LABEL: &str = "worker=";
+/// The prefix of a required label that stands for a [destination](super::destination). Only the
+/// leader adds it, and it is never stored. No task's own label has a control character.
+pub const DESTINATION_LABEL: char = '\0';
 
 /// The value of [`Conditions::retain_ms`] that keeps history forever.
 pub const KEEP_FOREVER: u64 = 0;
@@ -140,6 +143,24 @@ pub static NONE: Conditions = Conditions {
 impl WorkerRequirements {
     pub const fn slots(&self) -> u32 {
         self.extra_slots.saturating_add(1)
+    }
+
+    /// These requirements, and that the worker may send a request to `destination`.
+    #[must_use]
+    pub fn with_destination(&self, destination: &str) -> Self {
+        let mut needs = self.clone();
+        needs.require.push(alloc::format!("{DESTINATION_LABEL}{destination}").into());
+        needs
+    }
+
+    /// The destination that [`Self::with_destination`] has added.
+    pub fn destination(&self) -> Option<&str> {
+        self.require.last()?.strip_prefix(DESTINATION_LABEL)
+    }
+
+    /// The required labels, without the destination.
+    pub fn labels(&self) -> &[Box<str>] {
+        &self.require[..self.require.len() - usize::from(self.destination().is_some())]
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {

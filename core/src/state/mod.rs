@@ -93,6 +93,7 @@ pub use durable::{CopyError, JournalCopy, RepeatedWork};
 pub use durable::{CopyTarget, Repeat};
 pub use index::keys::{KeyId, KeyWaiters};
 pub use index::queues::{ClassId, QueueId};
+pub(crate) use index::ready::PRIORITIES;
 pub use index::ready::{ReadyClass, ReadyRun};
 pub use outcome::{Applied, Refusal};
 pub use read::due::{DueBackfill, DueSchedule};

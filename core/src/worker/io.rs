@@ -182,7 +182,7 @@ pub enum Effect {
 pub enum HandlerSignal {
     /// SIGTERM, which lets the handler clean up.
     Term,
-    /// SIGKILL to the handler's whole process group.
+    /// SIGKILL to every process in the handler's session.
     Kill,
 }
 

@@ -40,12 +40,14 @@ use crate::limits;
 use crate::machine::{Deadline, Machine, Outbox, WakeTime};
 use crate::rng::Rng;
 use crate::spec::AttemptOutcome;
+use crate::spec::destination::AllowedUrls;
 use crate::time::{Instant, Now};
 
 /// The state machine of one worker process.
 #[derive(Debug)]
 pub struct Worker {
     config: WorkerConfig,
+    urls: Option<Box<AllowedUrls>>,
     link: LeaderLink,
     attempts: WorkerAttempts,
     /// The number of the latest heartbeat.
@@ -95,6 +97,7 @@ impl Worker {
             // A failure report exits as soon as the leader has received it.
             drain: config.failure_report.then(|| DrainState::until(Instant::default())),
             config,
+            urls: None,
             seq: 0,
             output_at: Instant::default(),
             refused: None,
@@ -108,6 +111,12 @@ impl Worker {
     pub const fn with_kill_grace(mut self, grace: Duration) -> Self {
         self.attempts.kill_grace = grace;
         self
+    }
+
+    /// Asks the leader for only those `http` tasks that `urls` allows.
+    #[must_use]
+    pub fn with_urls(self, urls: Option<AllowedUrls>) -> Self {
+        Self { urls: urls.map(Box::new), ..self }
     }
 
     pub const fn running(&self) -> usize {
@@ -143,6 +152,7 @@ impl Worker {
             lease: self.config.lease,
             durable: self.config.durable,
             app: "".into(),
+            urls: self.urls.clone(),
         };
         let frame = WorkerFrame::Hello(hello);
         out.push(Effect::Send { connection, session: None, frame });

@@ -75,6 +75,7 @@ impl<'a> CommandLine<'a> {
             lease: limits::LEASE_TTL_MIN,
             durable: false,
             app: "".into(),
+            urls: None,
         }
     }
 

@@ -302,6 +302,7 @@ fn frames() -> Vec<Seed> {
         lease: limits::LEASE_TTL,
         durable: false,
         app: "".into(),
+        urls: None,
     };
     let report = AttemptReport {
         token: Token(4),

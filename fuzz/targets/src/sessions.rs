@@ -249,6 +249,7 @@ impl SessionHarness {
                 lease: limits::LEASE_TTL_MIN,
                 durable: true,
                 app: "".into(),
+                urls: None,
             }),
             3 | 4 => {
                 WorkerFrame::Heartbeat { seq: u.int_in_range(0..=9)?, tokens: self.tokens(u)? }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dtask_client::api::markers::Marker;
 use dtask_core::frame::Assignment;
+use dtask_core::spec::destination::AllowedUrls;
 use dtask_core::time::Instant;
 use dtask_core::worker::HandlerExit;
 
@@ -32,6 +33,8 @@ pub struct Handlers {
     pub(super) alarm: Option<LeaseAlarm>,
     pub(super) grace: Grace,
     pub(super) builtin: BuiltinSettings,
+    /// Where the built-in `http` handler may send requests.
+    pub(super) urls: Option<AllowedUrls>,
 }
 
 impl Handlers {

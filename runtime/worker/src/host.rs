@@ -113,7 +113,8 @@ impl WorkerHost {
             failure_report,
             durable: config.handlers.is_durable(),
         })
-        .with_kill_grace(config.handlers.grace.kill);
+        .with_kill_grace(config.handlers.grace.kill)
+        .with_urls(config.handlers.urls.clone());
         Self {
             client: config.client,
             clock: Default::default(),

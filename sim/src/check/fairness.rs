@@ -153,15 +153,18 @@ impl FairnessChecker {
         })
     }
 
-    /// L13: a start overtakes no older run of equal or higher priority. The next run of a
-    /// concurrency key therefore queues behind the other keys.
+    /// L13: a start overtakes no older run of higher priority, and none of equal priority in its
+    /// own queue. The next run of a concurrency key therefore queues behind the other keys.
     fn l13_no_older_run_is_overtaken(
         &self,
         serial: u64,
         own: &QueuedRun,
         offer: &WorkerOffer,
     ) -> Verdict {
-        let passed = self.older(own, offer).find(|(_, other)| other.priority >= own.priority);
+        let passed = self.older(own, offer).find(|(_, other)| {
+            other.priority > own.priority
+                || other.priority == own.priority && other.queue == own.queue
+        });
         hold!(
             "L13",
             passed.is_none(),

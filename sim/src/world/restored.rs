@@ -175,6 +175,7 @@ impl RestoredCluster {
             lease: limits::LEASE_TTL,
             durable: true,
             app: "".into(),
+            urls: None,
         }));
         self.run(TURNS_PER_SECOND, promises)?;
         let opened = self.state().attempts_opened() - view.attempts_opened;

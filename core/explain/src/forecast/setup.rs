@@ -151,6 +151,7 @@ fn hellos(workers: &[ModelWorker], state: &State) -> Vec<Hello> {
             lease,
             durable: true,
             app: "".into(),
+            urls: None,
         }
     };
     let mut known: Vec<_> = state.instances().filter(|it| it.0 != InstanceId::SCHEDULER).collect();

@@ -6,25 +6,34 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cell::LazyCell;
 
-use super::Pairing;
+use super::{Pairing, Planner};
 use crate::leader::draft::Drafts;
 use crate::leader::origin::Origin;
 use crate::leader::workers::Workers;
 use crate::limits;
+use crate::spec::WorkerRequirements;
 use crate::state::{ClassId, Command, ReadyRun, State};
 use crate::time::{Instant, Timestamp};
 
-/// Begins the oldest ready runs of `classes`, up to about 1,000 steps per entry (P1.5). `opens` are
-/// the starts of the same plan.
+/// What the planner has decided in this plan.
+#[derive(Clone, Copy)]
+pub(super) struct Starts<'a> {
+    pub(super) planner: &'a Planner,
+    /// The classes that may begin.
+    pub(super) classes: &'a [ClassId],
+    pub(super) opens: &'a [Pairing],
+}
+
+/// Begins the oldest ready runs of the classes, up to about 1,000 steps per entry (P1.5).
 pub(super) fn plan(
     now: Instant,
     at: Timestamp,
     state: &State,
-    classes: &[ClassId],
-    opens: &[Pairing],
+    starts: Starts<'_>,
     workers: &Workers,
     drafts: &mut Drafts,
 ) {
+    let Starts { planner, classes, opens } = starts;
     // While due alarms are pending, workflows that have already begun go first.
     if classes.is_empty() || state.is_plain() || state.has_overdue_alarms() {
         return;
@@ -41,15 +50,28 @@ pub(super) fn plan(
     let (mut worker_sets, mut runs) = (Vec::<Vec<Box<str>>>::new(), Vec::new());
     for &class in classes {
         let Some((queue, kind, needs)) = state.names_of(class) else { continue };
-        let mut names = BTreeSet::new();
-        if needs.broadcast && *reconnected {
+        let names = |needs: &WorkerRequirements| -> Vec<Box<str>> {
             let able = sessions.serving(queue, kind).filter(|it| it.meets(needs));
-            names.extend(able.map(|session| &session.hello.name));
+            let names = BTreeSet::from_iter(able.map(|session| &session.hello.name));
+            names.into_iter().take(limits::STEPS_MAX).cloned().collect()
+        };
+        let all = if needs.broadcast && *reconnected { names(needs) } else { Vec::new() };
+        if needs.broadcast && all.is_empty() {
+            continue;
         }
-        if !names.is_empty() || !needs.broadcast {
-            let first = state.ready(class).filter(free).take(limits::ENTRY_COMMANDS_MAX);
-            runs.extend(first.map(|run| (run, worker_sets.len())));
-            worker_sets.push(names.into_iter().take(limits::STEPS_MAX).cloned().collect());
+        let shared = worker_sets.len();
+        worker_sets.push(all);
+        for run in state.ready(class).filter(free).take(limits::ENTRY_COMMANDS_MAX) {
+            // A broadcast of a request goes only to the workers that may send it.
+            let destination = planner.destinations.destination_of(state, run.target);
+            match destination.map(|it| names(&needs.with_destination(&it))) {
+                None => runs.push((run, shared)),
+                Some(own) if own.is_empty() => {}
+                Some(own) => {
+                    runs.push((run, worker_sets.len()));
+                    worker_sets.push(own);
+                }
+            }
         }
     }
     runs.sort_unstable_by_key(|(run, _)| run.sequence);

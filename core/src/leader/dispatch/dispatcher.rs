@@ -12,8 +12,9 @@ use crate::leader::origin::Origin;
 use crate::leader::workers::Workers;
 use crate::leader::workers::sessions::Sessions;
 use crate::limits;
-use crate::spec::Profile;
-use crate::state::{Command, Open, State};
+use crate::spec::destination::DestinationReader;
+use crate::spec::{Profile, WorkerRequirements};
+use crate::state::{ClassId, Command, Open, ReadyRun, State};
 use crate::time::{Instant, Timestamp};
 
 /// The most `Open` commands in one plan: one full entry, which keeps a turn short (P1.3).
@@ -31,7 +32,20 @@ pub(in crate::leader) struct Dispatcher {
     pub(super) observer: Option<Box<dyn DispatchObserver>>,
 }
 
+/// The ready `http` runs of a class that the same workers may send.
+pub(in crate::leader) struct Part {
+    /// The requirements of the first run, which the same workers meet as those of the others.
+    pub(in crate::leader) needs: WorkerRequirements,
+    pub(in crate::leader) len: usize,
+    /// The oldest runs whose keys allow a start.
+    pub(in crate::leader) oldest: Vec<ReadyRun>,
+}
+
 impl Dispatcher {
+    pub(in crate::leader) fn new(read: DestinationReader) -> Self {
+        Self { planner: Planner::new(read), ..Self::default() }
+    }
+
     pub(in crate::leader) fn begin_plan(
         &mut self,
         now: Instant,
@@ -65,7 +79,9 @@ impl Dispatcher {
         let sessions = workers.sessions();
         let pairings = self.planner.pair(at, state, sessions, OPENS_MAX);
         let beginning = self.planner.beginning(state, sessions);
-        begin::plan(now, at, state, &beginning, &pairings, workers, drafts);
+        let starts =
+            begin::Starts { planner: &self.planner, classes: &beginning, opens: &pairings };
+        begin::plan(now, at, state, starts, workers, drafts);
         self.next_start = state.next_start(at);
         self.report(DispatchEvent::Paired {
             state,
@@ -89,6 +105,37 @@ impl Dispatcher {
     /// The runs that the latest plan has started, if `state` does not show that yet.
     pub(in crate::leader) fn starting(&self, state: &State) -> impl Iterator<Item = RecordRef> {
         self.paired.iter().map(|it| it.target).filter(|run| state.is_ready(*run))
+    }
+
+    /// A run's requirements, including the destination of an `http` run.
+    pub(in crate::leader) fn needs_of(
+        &self,
+        state: &State,
+        run: RecordRef,
+    ) -> Option<WorkerRequirements> {
+        let needs = &state.profile_of(run)?.conditions().needs;
+        let destination = self.planner.destinations.destination_of(state, run);
+        Some(destination.map_or_else(|| needs.clone(), |it| needs.with_destination(&it)))
+    }
+
+    /// The parts of a class as of the latest plan, each with at most `listed` runs. A class that is
+    /// not split by destination has none.
+    pub(in crate::leader) fn parts(
+        &self,
+        state: &State,
+        class: ClassId,
+        listed: usize,
+    ) -> impl Iterator<Item = Part> {
+        let destinations = &self.planner.destinations;
+        destinations.parts_of(class).filter_map(move |(lane, len)| {
+            let mut cursor = destinations.cursor(state, lane)?;
+            let runs = core::iter::from_fn(|| {
+                state.oldest_of(&cursor.heads).inspect(|run| cursor.advance(state, run))
+            });
+            let runs = runs.take(len).filter(|run| !state.is_key_full(run.key));
+            let oldest = Vec::from_iter(runs.take(listed));
+            Some(Part { needs: self.needs_of(state, oldest.first()?.target)?, len, oldest })
+        })
     }
 
     /// The large run for which the latest plan kept the free slots of a worker (P17.8).

@@ -39,7 +39,7 @@ struct Fit {
 
 impl EligibleWorkers {
     pub(super) fn new(needs: Arc<WorkerRequirements>) -> Self {
-        let required = needs.require.iter().map(|label| LabelHash::of(label)).collect();
+        let required = needs.labels().iter().map(|label| LabelHash::of(label)).collect();
         Self { needs, required, by_fit: Ranking::default(), by_instance: Ranking::default() }
     }
 
@@ -60,6 +60,16 @@ impl EligibleWorkers {
             best = order.range(..(less_preferred, 0)).next_back()?;
         }
         Some(best.1)
+    }
+
+    /// Whether no worker with enough free slots has more preferred labels than this one.
+    pub(super) fn is_preferred(&mut self, worker: WorkerId, source: WorkerSource<'_>) -> bool {
+        if self.needs.prefer.is_empty() {
+            return true;
+        }
+        let best = self.best(self.needs.slots(), source);
+        let labels = |worker| self.by_fit.rank_of(worker).map(|fit| fit.preferred_labels);
+        labels(worker) >= best.and_then(labels)
     }
 
     /// The worker at position `turn` when the workers are repeated in order of instance.

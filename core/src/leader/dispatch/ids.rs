@@ -4,6 +4,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::state::ClassId;
+
 /// A position in the table of pools. It is reused once the pool is evicted.
 pub(super) type PoolId = usize;
 /// A position in the table of routes. It is reused once the route has no pools.
@@ -12,6 +14,24 @@ pub(super) type RouteId = usize;
 pub(super) type WorkerId = usize;
 /// The number in a `WorkerGroupId`.
 pub(super) type GroupId = usize;
+
+/// Ready runs that the same workers can take: a class, or the part of an `http` class whose URLs
+/// have the same prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lane {
+    pub(super) class: ClassId,
+    /// `None` for a whole class.
+    pub(super) part: Option<PartId>,
+}
+
+/// The number of a URL prefix. It is never reused.
+pub(super) type PartId = u32;
+
+impl Lane {
+    pub(super) const fn whole(class: ClassId) -> Self {
+        Self { class, part: None }
+    }
+}
 
 /// The hash of a label. It only narrows a search, so a collision costs one needless comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,15 +1,17 @@
 //! Decides which ready run gets which free worker slot. It does not change the replicated state.
 //!
-//! Runs of all classes (a queue, a type and any worker requirements) are taken by priority and then
-//! by age. A class without a free slot never blocks another. To prevent starvation, every 17th
-//! start of a worker group goes to the oldest run that the group serves. A global count might never
-//! reach some groups, and a count per worker would miss short-lived workers.
+//! Runs of all classes (a queue, a type and any worker requirements) are taken by priority. At equal
+//! priority a worker's queues take turns, and each starts its oldest run. A class without a free
+//! slot never blocks another. To prevent starvation, every 17th start of a worker group goes to the
+//! oldest run that the group serves. A global count might never reach some groups, and a count per
+//! worker would miss short-lived workers.
 //!
 //! The [`Planner`] keeps indexes from plan to plan, so that a plan does not visit the classes that
 //! cannot start or the workers that it does not use. `docs/internals/dispatch.md` describes them.
 
 mod begin;
 mod classes;
+mod destinations;
 pub(super) mod dispatcher;
 mod eligible;
 mod ids;
@@ -22,20 +24,25 @@ mod routes;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod waitlist;
 
 use alloc::vec::Vec;
 
 use super::workers::sessions::Sessions;
 use crate::id::{InstanceId, RecordRef};
+use crate::spec::destination::{DestinationReader, HTTP_KIND};
 use crate::state::{ClassId, KeyId, State};
 use crate::time::{Instant, Timestamp};
-use classes::ClassIndex;
+use classes::{ClassIndex, Update};
+use destinations::Destinations;
 use ids::{GroupId, RouteId};
 use pools::Pools;
 use routes::Routes;
 use slots::{SlotEvent, SlotTable};
 use waitlist::Awaited;
+
+pub use turns::Turn;
 
 /// The assignment of a ready run to a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +62,7 @@ pub struct Planner {
     routes: Routes,
     pools: Pools,
     classes: ClassIndex,
+    destinations: Destinations,
     withheld: Withheld,
     /// When the latest pairing would keep another worker clear for a large run (P17.8).
     next_clearing: Option<Timestamp>,
@@ -73,9 +81,14 @@ struct Withheld {
 }
 
 impl Planner {
+    /// A planner that reads the destinations of `http` runs with `read`.
+    pub fn new(read: DestinationReader) -> Self {
+        Self { destinations: Destinations::new(read), ..Self::default() }
+    }
+
     /// Updates the indexes with the workers, classes and queues that changed since the last plan.
     pub fn refresh(&mut self, now: Instant, at: Timestamp, state: &State, sessions: &mut Sessions) {
-        let Self { slots, routes, pools, classes, .. } = self;
+        let Self { slots, routes, pools, classes, destinations, .. } = self;
         for event in slots.refresh(now, sessions) {
             match event {
                 SlotEvent::GroupEnded(group) => routes.remove_group(group),
@@ -87,6 +100,10 @@ impl Planner {
                     routes.add_group(group, offer);
                 }
                 SlotEvent::Arrived(worker) => {
+                    let session = sessions.session(slots.worker(worker).session);
+                    if let Some(urls) = session.and_then(|it| it.hello.urls.as_deref()) {
+                        destinations.learn(urls);
+                    }
                     pools.wake_for(Awaited::Worker, slots.worker(worker), routes);
                 }
                 SlotEvent::Freed(worker) => {
@@ -94,14 +111,15 @@ impl Planner {
                 }
             }
         }
-        classes.refresh(at, state, slots, routes, pools);
+        let parts = destinations.refresh(state, sessions);
+        classes.refresh(parts, Update { at, state, destinations, slots, routes, pools });
         pools.evict_idle(routes);
         self.withheld = Withheld { all: self.is_building(), ..Withheld::default() };
     }
 
     /// Whether classes are left to be indexed. Until then nothing starts, to preserve the order.
     pub fn is_building(&self) -> bool {
-        self.classes.has_backlog()
+        self.classes.has_backlog() || self.destinations.has_backlog()
     }
 
     pub const fn is_full(&self) -> bool {
@@ -110,7 +128,9 @@ impl Planner {
 
     /// Takes a slot that is not withheld, for a run that does not exist yet (P2.2).
     pub fn take_unwanted(&mut self, queue: &str, kind: &str) -> Option<InstanceId> {
-        if self.withheld.all || self.is_full() {
+        // The worker of an `http` run depends on its payload, so the run is queued first.
+        let needs_payload = self.destinations.is_active() && kind == HTTP_KIND;
+        if self.withheld.all || self.is_full() || needs_payload {
             return None;
         }
         let route = self.route(queue, kind);

@@ -7,9 +7,10 @@ use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::ids::PoolId;
+use super::destinations::{Destinations, LaneCursor};
+use super::ids::{Lane, PoolId};
 use crate::seeded_bugs::Bug;
-use crate::state::{ClassId, KeyId, KeyWaiters, QueueId, ReadyCursor, ReadyRun, State};
+use crate::state::{KeyId, KeyWaiters, QueueId, ReadyRun, State};
 use crate::time::Timestamp;
 
 /// The first position for runs that join a ready queue during the plan, above any in the state.
@@ -18,9 +19,9 @@ const JOINED_START: u64 = 1 << 62;
 /// A run's place in dispatch order. The lowest value goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    priority: Reverse<u8>,
-    position: u64,
-    pub(super) class: ClassId,
+    pub(super) priority: Reverse<u8>,
+    pub(super) position: u64,
+    pub(super) lane: Lane,
 }
 
 /// A ready queue that the plan has opened, as a position in `DispatchOrder::lines`.
@@ -29,12 +30,12 @@ pub(super) struct Line(usize);
 
 /// The plan's position in one ready queue.
 #[derive(Debug)]
-struct QueueCursor {
-    class: ClassId,
+struct QueueCursor<'a> {
+    lane: Lane,
     pool: PoolId,
     /// The index into `left`, if the task queue has a limit.
     budget: Option<usize>,
-    rest: ReadyCursor,
+    rest: LaneCursor<'a>,
 }
 
 /// A ready run that may start next, with the ready queue that it comes from.
@@ -43,7 +44,7 @@ pub(super) struct Candidate {
     line: Line,
     position: u64,
     pub(super) run: ReadyRun,
-    pub(super) class: ClassId,
+    pub(super) lane: Lane,
     pub(super) pool: PoolId,
 }
 
@@ -52,9 +53,10 @@ pub(super) struct Candidate {
 #[derive(Debug)]
 pub(super) struct DispatchOrder<'a> {
     state: &'a State,
+    destinations: &'a Destinations,
     at: Timestamp,
-    lines: Vec<QueueCursor>,
-    by_class: BTreeMap<ClassId, Line>,
+    lines: Vec<QueueCursor<'a>>,
+    by_lane: BTreeMap<Lane, Line>,
     /// The head of each merged ready queue, and the runs that joined during the plan. A head that
     /// was taken meanwhile stands for the run after it.
     heads: BinaryHeap<Reverse<(Rank, Line)>>,
@@ -71,18 +73,19 @@ pub(super) struct DispatchOrder<'a> {
 }
 
 impl Rank {
-    pub(super) const fn of(run: &ReadyRun, class: ClassId) -> Self {
-        Self { priority: Reverse(run.priority), position: run.sequence, class }
+    pub(super) const fn of(run: &ReadyRun, lane: Lane) -> Self {
+        Self { priority: Reverse(run.priority), position: run.sequence, lane }
     }
 }
 
 impl<'a> DispatchOrder<'a> {
-    pub(super) fn new(state: &'a State, at: Timestamp) -> Self {
+    pub(super) fn new(state: &'a State, destinations: &'a Destinations, at: Timestamp) -> Self {
         Self {
             state,
+            destinations,
             at,
             lines: Vec::new(),
-            by_class: BTreeMap::new(),
+            by_lane: BTreeMap::new(),
             heads: BinaryHeap::new(),
             budgets: BTreeMap::new(),
             left: Vec::new(),
@@ -93,21 +96,22 @@ impl<'a> DispatchOrder<'a> {
         }
     }
 
-    /// The ready queue of a class, or `None` if its task queue allows no more starts in this plan.
-    pub(super) fn open(&mut self, class: ClassId, pool: PoolId) -> Option<Line> {
-        let line = match self.by_class.get(&class) {
+    /// The ready queue of a lane, or `None` if its task queue allows no more starts in this plan.
+    pub(super) fn open(&mut self, lane: Lane, pool: PoolId) -> Option<Line> {
+        let line = match self.by_lane.get(&lane) {
             Some(line) => *line,
             None => {
-                let ready = self.state.startable(class, self.at)?;
+                let ready = self.state.startable(lane.class, self.at)?;
+                let rest = self.destinations.cursor(self.state, lane)?;
                 let budget = (ready.capacity < u32::MAX).then(|| {
                     *self.budgets.entry(ready.queue).or_insert_with(|| {
                         self.left.push(ready.capacity);
                         self.left.len() - 1
                     })
                 });
-                let (line, rest) = (Line(self.lines.len()), self.state.ready_cursor(class));
-                self.lines.push(QueueCursor { class, pool, budget, rest });
-                self.by_class.insert(class, line);
+                let line = Line(self.lines.len());
+                self.lines.push(QueueCursor { lane, pool, budget, rest });
+                self.by_lane.insert(lane, line);
                 line
             }
         };
@@ -116,9 +120,17 @@ impl<'a> DispatchOrder<'a> {
 
     /// Merges a ready queue into the order, from its first run whose key allows it to start.
     pub(super) fn merge(&mut self, line: Line) {
-        while let Some(run) = self.state.first_of(&self.lines[line.0].rest) {
+        if let Some(head) = self.head(line) {
+            self.heads.push(Reverse((Rank::of(&head.run, head.lane), line)));
+        }
+    }
+
+    /// The first run of a ready queue whose key allows it to start.
+    pub(super) fn head(&mut self, line: Line) -> Option<Candidate> {
+        loop {
+            let run = self.state.first_of(&self.lines[line.0].rest.heads)?;
             if !self.is_key_exhausted(&run) {
-                return self.heads.push(Reverse((Rank::of(&run, self.lines[line.0].class), line)));
+                return Some(self.candidate(line, run.sequence, run));
             }
             self.skip(line, &run);
         }
@@ -139,7 +151,7 @@ impl<'a> DispatchOrder<'a> {
         if let Some(run) = self.joined.remove(&position) {
             return (!self.is_key_exhausted(&run)).then(|| self.candidate(line, position, run));
         }
-        let run = self.state.first_of(&self.lines[line.0].rest)?;
+        let run = self.state.first_of(&self.lines[line.0].rest.heads)?;
         if run.sequence == position && !self.is_key_exhausted(&run) {
             return Some(self.candidate(line, position, run));
         }
@@ -150,7 +162,7 @@ impl<'a> DispatchOrder<'a> {
     /// The oldest run of a ready queue, of any priority, whose key allows it to start.
     pub(super) fn oldest(&mut self, line: Line) -> Option<Candidate> {
         loop {
-            let run = self.state.oldest_of(&self.lines[line.0].rest)?;
+            let run = self.state.oldest_of(&self.lines[line.0].rest.heads)?;
             if !self.is_key_exhausted(&run) {
                 return Some(self.candidate(line, run.sequence, run));
             }
@@ -190,10 +202,12 @@ impl<'a> DispatchOrder<'a> {
         if *left == 0 {
             return;
         }
-        let class = self.lines[line.0].class;
+        let lane = self.lines[line.0].lane;
         let behind = self.behind.entry((line, key, priority));
-        let behind = behind.or_insert_with(|| state.key_waiters(key, class, priority));
-        if let Some(run) = behind.next().and_then(|slot| state.key_waiter(slot)) {
+        let behind = behind.or_insert_with(|| state.key_waiters(key, lane.class, priority));
+        if let Some(run) = behind.next().and_then(|slot| state.key_waiter(slot))
+            && self.destinations.contains(state, lane, run.target)
+        {
             self.last_position += 1;
             self.join(line, self.last_position, run);
         }
@@ -201,17 +215,17 @@ impl<'a> DispatchOrder<'a> {
 
     fn join(&mut self, line: Line, position: u64, run: ReadyRun) {
         self.joined.insert(position, run);
-        let rank = Rank { position, ..Rank::of(&run, self.lines[line.0].class) };
+        let rank = Rank { position, ..Rank::of(&run, self.lines[line.0].lane) };
         self.heads.push(Reverse((rank, line)));
     }
 
     fn skip(&mut self, line: Line, run: &ReadyRun) {
-        self.state.advance_cursor(&mut self.lines[line.0].rest, run);
+        self.lines[line.0].rest.advance(self.state, run);
     }
 
     fn candidate(&self, line: Line, position: u64, run: ReadyRun) -> Candidate {
-        let QueueCursor { class, pool, .. } = self.lines[line.0];
-        Candidate { line, position, run, class, pool }
+        let QueueCursor { lane, pool, .. } = self.lines[line.0];
+        Candidate { line, position, run, lane, pool }
     }
 
     fn may_start(&self, line: Line) -> bool {

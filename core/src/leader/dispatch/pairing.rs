@@ -1,7 +1,8 @@
 //! Pairs ready runs with free slots for one plan.
 //!
 //! The plan walks the awake pools, and the classes of each, in priority order. It opens a class
-//! only when that class is next, and stops when no slot is free.
+//! only when that class is next, and stops when no slot is free. The next run selects a worker, but
+//! that worker starts a run of another queue instead if it is that queue's turn.
 
 use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
@@ -11,16 +12,17 @@ use core::time::Duration;
 
 use super::classes::ClassIndex;
 use super::eligible::WorkerSource;
-use super::ids::{GroupId, PoolId, WorkerId};
+use super::ids::{GroupId, Lane, PoolId, WorkerId};
 use super::order::{Candidate, DispatchOrder, Rank};
 use super::pools::{Pool, Pools};
 use super::routes::Routes;
 use super::slots::SlotTable;
+use super::turns::Turn;
 use super::waitlist::Awaited;
 use super::{Pairing, Planner};
 use crate::id::{InstanceId, RecordRef};
 use crate::leader::workers::sessions::Sessions;
-use crate::state::{ClassId, State};
+use crate::state::State;
 use crate::time::Timestamp;
 
 /// One in this many starts of a group is chosen by age alone. It is prime because a queue with a
@@ -29,6 +31,20 @@ const BY_AGE_EVERY: u32 = 17;
 /// How long one worker is kept clear for a large run before the next one is tried. The time doubles
 /// for each worker, so that eventually it outlasts any running attempt.
 const CLEARING_SECONDS: u64 = 60;
+/// How many lanes a search for a worker's next queue tries among all. It then searches each of the
+/// worker's pools instead, which skips the lanes of paused queues and of other workers.
+const RING_STEPS_MAX: usize = 32;
+
+/// A search for the run whose queue comes first after the one that a worker served last.
+struct TurnSearch {
+    worker: WorkerId,
+    last: Turn,
+    /// The highest priority under which a lane is listed.
+    top_priority: u8,
+    best: Candidate,
+    /// The distance of its queue from `last`, and its sequence number.
+    best_key: (u64, u64),
+}
 
 /// The working state of one plan.
 struct Plan<'a> {
@@ -69,7 +85,7 @@ impl Planner {
             slots: &mut self.slots,
             routes: &mut self.routes,
             pools: &mut self.pools,
-            order: DispatchOrder::new(state, at),
+            order: DispatchOrder::new(state, &self.destinations, at),
             unmerged: BinaryHeap::new(),
             last_reached: None,
             pairings: Vec::new(),
@@ -83,8 +99,18 @@ impl Planner {
             && let Some(first) = plan.first()
         {
             let Some(worker) = plan.choose_worker(&first) else { continue };
-            let next = plan.by_age(worker).unwrap_or(first);
+            let mut next = plan.by_age(worker).unwrap_or_else(|| plan.by_turn(worker, first));
             plan.start(worker, &next);
+            // A large run may no longer fit. The other queues before it have their turns at once,
+            // so that the worker is cleared for it once more, and not once for each of them.
+            while plan.pools[first.pool].workers.needs.slots() > 1
+                && next.run.target != first.run.target
+                && plan.pairings.len() < max
+                && let Some(earlier) = plan.earlier_turn(worker, first)
+            {
+                next = plan.by_age(worker).unwrap_or_else(|| plan.end_turn(worker, earlier));
+                plan.start(worker, &next);
+            }
             plan.order.advance(&first, &next);
         }
         plan.pairings
@@ -97,12 +123,12 @@ impl Plan<'_> {
         let mut owed = Vec::new();
         for pool in Vec::from_iter(self.pools.owing()) {
             if self.check_or_park(pool) {
-                owed.extend(self.pools[pool].owed.iter().map(|(class, run)| (*class, *run, pool)));
+                owed.extend(self.pools[pool].owed.iter().map(|(lane, run)| (*lane, *run, pool)));
             }
         }
-        owed.sort_unstable_by_key(|(class, ..)| *class);
-        for (class, run, pool) in owed {
-            if let Some(next) = self.oldest_of(class, pool).filter(|it| it.run.target == run)
+        owed.sort_unstable_by_key(|(lane, run, _)| (lane.class, *run));
+        for (lane, run, pool) in owed {
+            if let Some(next) = self.oldest_of(lane, pool).filter(|it| it.run.target == run)
                 && let Some(worker) = self.choose_worker(&next)
             {
                 self.start(worker, &next);
@@ -122,7 +148,7 @@ impl Plan<'_> {
                 }
                 // A limited queue has pools of its own, so its limit ends the whole pool.
                 if self.check_or_park(pool)
-                    && let Some(line) = self.order.open(rank.class, pool)
+                    && let Some(line) = self.order.open(rank.lane, pool)
                 {
                     self.order.merge(line);
                     let next = self.pools[pool].by_rank.range((Excluded(rank), Unbounded)).next();
@@ -213,6 +239,66 @@ impl Plan<'_> {
         });
     }
 
+    /// Among the runs with the priority of `first` that this worker can take, the oldest of the
+    /// queue whose turn it is. That queue's turn then ends. Upholds L29.
+    fn by_turn(&mut self, worker: WorkerId, first: Candidate) -> Candidate {
+        let next = self.earlier_turn(worker, first).unwrap_or(first);
+        self.end_turn(worker, next)
+    }
+
+    fn end_turn(&mut self, worker: WorkerId, next: Candidate) -> Candidate {
+        if let Some(turn) = self.classes.turn_of(next.lane) {
+            self.slots.count_turn(worker, next.run.priority, turn);
+        }
+        next
+    }
+
+    /// The next run among the queues whose turns come before that of `first`.
+    fn earlier_turn(&mut self, worker: WorkerId, first: Candidate) -> Option<Candidate> {
+        let last = self.slots.last_turn(worker, first.run.priority)?;
+        let top_priority = self.classes.ring.top_priority()?;
+        // No run of its own queue is older than `first` and can start.
+        let best_key = (self.classes.turn_of(first.lane)?.after(last), 0);
+        let mut search = TurnSearch { worker, last, top_priority, best: first, best_key };
+        if !self.search_ring(&mut search, None, RING_STEPS_MAX) {
+            for pool in self.fitting_pools(worker) {
+                self.search_ring(&mut search, Some(pool), usize::MAX);
+            }
+        }
+        (search.best_key != best_key).then_some(search.best)
+    }
+
+    /// Searches the lanes of one pool, or of all. Returns `false` if that needs more `steps`.
+    fn search_ring(
+        &mut self,
+        search: &mut TurnSearch,
+        pool: Option<PoolId>,
+        mut steps: usize,
+    ) -> bool {
+        let (classes, priority) = (self.classes, search.best.run.priority);
+        // A lane is listed under its first run, which this plan may have taken.
+        for listed in priority..=search.top_priority {
+            for seat in classes.ring.round(pool, listed, search.last) {
+                let distance = seat.turn.after(search.last);
+                if (distance, if listed == priority { seat.position } else { 0 }) >= search.best_key
+                {
+                    break;
+                }
+                let Some(left) = steps.checked_sub(1) else { return false };
+                steps = left;
+                if self.suits(search.worker, seat.pool)
+                    && let Some(line) = self.order.open(seat.lane, seat.pool)
+                    && let Some(head) = self.order.head(line)
+                    && head.run.priority == priority
+                    && (distance, head.run.sequence) < search.best_key
+                {
+                    (search.best, search.best_key) = (head, (distance, head.run.sequence));
+                }
+            }
+        }
+        true
+    }
+
     /// The oldest run that this worker can take, if its group's next start is chosen by age. If the
     /// group's oldest run needs another worker or more slots, that run becomes owed. Upholds L12.
     fn by_age(&mut self, worker: WorkerId) -> Option<Candidate> {
@@ -224,17 +310,16 @@ impl Plan<'_> {
         if self.fits(worker, &self.pools[oldest.pool]) {
             return Some(oldest);
         }
-        let listed = (self.classes.age_of(oldest.class)?, oldest.class);
+        let listed = (self.classes.age_of(oldest.lane)?, oldest.lane);
         self.pools.edit(oldest.pool, self.routes, |pool| {
             pool.by_age.remove(&listed);
-            pool.owed.insert(oldest.class, oldest.run.target);
+            pool.owed.insert(oldest.lane, oldest.run.target);
         });
-        let fitting = self.pools.awake().filter(|pool| self.fits(worker, &self.pools[*pool]));
         let mut best = None;
-        for pool in Vec::from_iter(fitting) {
+        for pool in self.fitting_pools(worker) {
             self.find_older(pool, &mut best);
-            for class in Vec::from_iter(self.pools[pool].owed.keys().copied()) {
-                keep_older(&mut best, self.oldest_of(class, pool));
+            for lane in Vec::from_iter(self.pools[pool].owed.keys().copied()) {
+                keep_older(&mut best, self.oldest_of(lane, pool));
             }
         }
         best
@@ -263,18 +348,33 @@ impl Plan<'_> {
     /// Replaces `best` with the pool's oldest run if that is older. Owed classes are skipped.
     fn find_older(&mut self, pool: PoolId, best: &mut Option<Candidate>) {
         // The listed age is a lower bound, because this plan may have taken the class's first runs.
-        for &(age, class) in &self.pools[pool].by_age {
+        for &(age, lane) in &self.pools[pool].by_age {
             if best.is_some_and(|best| best.run.sequence <= age) {
                 return;
             }
-            let Some(line) = self.order.open(class, pool) else { return };
+            let Some(line) = self.order.open(lane, pool) else { return };
             keep_older(best, self.order.oldest(line));
         }
     }
 
-    fn oldest_of(&mut self, class: ClassId, pool: PoolId) -> Option<Candidate> {
-        let line = self.order.open(class, pool)?;
+    fn oldest_of(&mut self, lane: Lane, pool: PoolId) -> Option<Candidate> {
+        let line = self.order.open(lane, pool)?;
         self.order.oldest(line)
+    }
+
+    /// The awake pools that [fit](Self::fits) a worker.
+    fn fitting_pools(&self, worker: WorkerId) -> Vec<PoolId> {
+        let mut pools = self.pools.awake_for(self.slots.worker(worker), self.routes);
+        pools.retain(|pool| self.fits(worker, &self.pools[*pool]));
+        pools
+    }
+
+    /// Whether a pool [fits](Self::fits) this worker, and prefers no other with enough free slots.
+    fn suits(&mut self, worker: WorkerId, pool: PoolId) -> bool {
+        let route = &self.routes[self.pools[pool].route];
+        let source = WorkerSource { route, slots: self.slots, sessions: self.sessions };
+        self.fits(worker, &self.pools[pool])
+            && self.pools.workers_of(pool).is_preferred(worker, source)
     }
 
     /// Whether this worker is eligible for the pool and has enough free slots.

@@ -12,7 +12,7 @@ use core::ops::{Bound, Index};
 use slab::Slab;
 
 use super::eligible::{EligibleWorkers, WorkerSource};
-use super::ids::{PoolId, RouteId};
+use super::ids::{Lane, PoolId, RouteId};
 use super::order::Rank;
 use super::ranking::replace;
 use super::routes::Routes;
@@ -34,6 +34,8 @@ pub(super) struct Pools {
     pools: Slab<Pool>,
     /// The awake pools whose runs need slots, by their first run.
     awake: BTreeSet<(Rank, PoolId)>,
+    /// The same pools, by their anchors.
+    awake_by_anchor: Waitlist,
     /// The awake pools that have an owed run.
     owing: BTreeSet<PoolId>,
     /// The awake pools of workflows and broadcasts.
@@ -51,12 +53,14 @@ pub(super) struct Pool {
     pub(super) route: RouteId,
     role: Role,
     pub(super) workers: EligibleWorkers,
-    /// Each class, by its first run in priority order.
+    /// Each lane, by its first run in priority order.
     pub(super) by_rank: BTreeSet<Rank>,
-    /// Each class without an owed run, by the sequence number of its oldest run.
-    pub(super) by_age: BTreeSet<(u64, ClassId)>,
-    /// For some classes, a run that goes first because it was chosen by age but did not fit.
-    pub(super) owed: BTreeMap<ClassId, RecordRef>,
+    /// Each lane without an owed run, by the sequence number of its oldest run.
+    pub(super) by_age: BTreeSet<(u64, Lane)>,
+    /// For some lanes, a run that goes first because it was chosen by age but did not fit.
+    pub(super) owed: BTreeMap<Lane, RecordRef>,
+    /// A property of all eligible workers that few others have, as of the pool's latest wait.
+    anchor: Anchor,
     wait: Option<(Awaited, Anchor)>,
     listed: Listing,
 }
@@ -77,6 +81,7 @@ enum Role {
 #[derive(Clone, Copy, Debug, Default)]
 struct Listing {
     awake: Option<Rank>,
+    awake_under: Option<Anchor>,
     age: Option<u64>,
     is_owing: bool,
     is_beginning: bool,
@@ -106,10 +111,13 @@ impl Pools {
             Role::Selective
         };
         let needs = Arc::new(needs.clone());
+        let workers = EligibleWorkers::new(needs.clone());
+        let rarest = workers.required.iter().copied().min_by_key(|label| slots.count_with(*label));
         let id = self.pools.insert(Pool {
             route,
             role,
-            workers: EligibleWorkers::new(needs.clone()),
+            workers,
+            anchor: rarest.map_or(Anchor::Route(route), Anchor::Label),
             by_rank: BTreeSet::new(),
             by_age: BTreeSet::new(),
             owed: BTreeMap::new(),
@@ -140,6 +148,14 @@ impl Pools {
         replace(&mut self.owing, before.is_owing.then_some(id), after.is_owing.then_some(id));
         let (began, begins) = (before.is_beginning.then_some(id), after.is_beginning.then_some(id));
         replace(&mut self.beginning, began, begins);
+        if before.awake_under != after.awake_under {
+            if let Some(anchor) = before.awake_under {
+                self.awake_by_anchor.remove(anchor, id);
+            }
+            if let Some(anchor) = after.awake_under {
+                self.awake_by_anchor.insert(anchor, id);
+            }
+        }
         if before.needs_slots != after.needs_slots {
             routes.count_ready_pool(pool.route, after.needs_slots);
         }
@@ -168,7 +184,10 @@ impl Pools {
             .min_by_key(|label| (slots.count_with(*label), list.count_under(*label)))
             .filter(|label| slots.count_with(*label) == 0 || !routes[pool.route].groups.is_empty());
         let anchor = label.map_or(Anchor::Route(pool.route), Anchor::Label);
-        self.edit(id, routes, |pool| pool.wait = Some((awaited, anchor)));
+        self.edit(id, routes, |pool| {
+            pool.anchor = label.map_or(pool.anchor, Anchor::Label);
+            pool.wait = Some((awaited, anchor));
+        });
     }
 
     /// Wakes the pools whose wait this worker may end.
@@ -207,8 +226,14 @@ impl Pools {
         self.awake.range((from, Bound::Unbounded)).next().copied()
     }
 
+    #[cfg(test)]
     pub(super) fn awake(&self) -> impl Iterator<Item = PoolId> + '_ {
         self.awake.iter().map(|(_, pool)| *pool)
+    }
+
+    /// A superset of the awake pools for which this worker is eligible.
+    pub(super) fn awake_for(&self, worker: &Worker, routes: &Routes) -> Vec<PoolId> {
+        self.awake_by_anchor.matching(&worker.labels, routes.routes_of(worker.group))
     }
 
     pub(super) fn owing(&self) -> impl Iterator<Item = PoolId> + '_ {
@@ -235,7 +260,7 @@ impl Pools {
             } else if pool.role == Role::Broadcast && pool.workers.is_empty(source) {
                 self.park(id, Awaited::Worker, slots, routes);
             } else {
-                classes.extend(pool.by_rank.iter().map(|rank| rank.class));
+                classes.extend(pool.by_rank.iter().map(|rank| rank.lane.class));
             }
         }
         classes
@@ -248,12 +273,18 @@ impl Pool {
         self.role == Role::Plain
     }
 
+    pub(super) const fn takes_slots(&self) -> bool {
+        matches!(self.role, Role::Plain | Role::Selective)
+    }
+
     fn listing(&self, edit: u64) -> Listing {
         let (first, is_awake) = (self.by_rank.first().copied(), self.wait.is_none());
-        let takes_slots = matches!(self.role, Role::Plain | Role::Selective);
+        let takes_slots = self.takes_slots();
+        let awake = first.filter(|_| is_awake && takes_slots);
         let is_unmatched = matches!(self.wait, Some((Awaited::Worker, _)));
         Listing {
-            awake: first.filter(|_| is_awake && takes_slots),
+            awake,
+            awake_under: awake.map(|_| self.anchor),
             age: self.by_age.first().map(|it| it.0).filter(|_| takes_slots && !is_unmatched),
             is_owing: is_awake && !self.owed.is_empty(),
             is_beginning: is_awake && !takes_slots && first.is_some(),

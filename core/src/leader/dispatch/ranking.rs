@@ -47,6 +47,11 @@ impl<R: Copy + Ord> Ranking<R> {
         &self.order
     }
 
+    /// The rank of a position as of the last update.
+    pub(super) fn rank_of(&self, position: usize) -> Option<R> {
+        self.ranks.get(&position).copied()
+    }
+
     fn set(&mut self, position: usize, rank: Option<R>) {
         let before = match rank {
             Some(rank) => self.ranks.insert(position, rank),

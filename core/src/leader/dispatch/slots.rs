@@ -11,6 +11,7 @@ use core::cmp::{Ordering, Reverse};
 use slab::Slab;
 
 use super::ids::{GroupId, LabelHash, WorkerId, remove_from};
+use super::turns::{LastTurns, Turn};
 use crate::change_list::ChangeList;
 use crate::id::{InstanceId, SessionId};
 use crate::leader::workers::groups::Capabilities;
@@ -45,6 +46,7 @@ pub(super) struct Worker {
     arrival: u64,
     /// The worker is listed in `SlotTable::silences`.
     is_timed: bool,
+    turns: LastTurns,
 }
 
 #[derive(Debug, Default)]
@@ -60,6 +62,9 @@ struct Group {
     /// How many ready runs the group has started. A group that reuses the id continues the count,
     /// so that short-lived workers also reach a start by age.
     starts: u32,
+    /// The latest turns of any member. A new worker continues from them, because short-lived
+    /// workers would otherwise all serve the queue with the oldest run.
+    turns: LastTurns,
 }
 
 /// A change that a refresh found, which other indexes must follow.
@@ -148,6 +153,7 @@ impl SlotTable {
             free: 0,
             arrival: session.arrival,
             is_timed: false,
+            turns: LastTurns::default(),
         });
         group.workers.insert(worker);
         self.by_session.insert(id, worker);
@@ -252,6 +258,20 @@ impl SlotTable {
 
     pub(super) fn count_start(&mut self, group: GroupId) {
         self.groups[group].starts = self.groups[group].starts.wrapping_add(1);
+    }
+
+    /// The queue that a worker served last at this priority. `None` if it has only one queue.
+    pub(super) fn last_turn(&self, worker: WorkerId, priority: u8) -> Option<Turn> {
+        let Worker { group, turns, .. } = &self.workers[worker];
+        let group = &self.groups[*group];
+        group.offer.as_ref().filter(|offer| !offer.has_one_queue())?;
+        turns.at(priority).or_else(|| group.turns.at(priority))
+    }
+
+    pub(super) fn count_turn(&mut self, worker: WorkerId, priority: u8, turn: Turn) {
+        let Worker { group, turns, .. } = &mut self.workers[worker];
+        turns.set(priority, turn);
+        self.groups[*group].turns.set(priority, turn);
     }
 
     pub(super) const fn is_full(&self) -> bool {

@@ -1,5 +1,8 @@
 //! Tests of the dispatch order and of the choice of workers.
 
+mod destinations;
+mod turns;
+
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -60,7 +63,7 @@ impl DispatchFixture {
             name: "w".into(),
             instance,
             slots,
-            kinds: alloc::vec!["exec".into(), "other".into()],
+            kinds: alloc::vec!["exec".into(), "http".into(), "other".into()],
             queues: queues.iter().map(|&queue| queue.into()).collect(),
             labels: alloc::vec![format!("number={number}").into()],
             tokens: Vec::new(),
@@ -68,6 +71,7 @@ impl DispatchFixture {
             lease: Duration::from_secs(15),
             durable: false,
             app: "".into(),
+            urls: None,
         };
         let session = SessionId(number);
         assert!(self.sessions.hello(NOW, session, hello, &mut Outbox::new()));

@@ -126,9 +126,11 @@ impl Leader {
         }
         // A run that has begun keeps its queue, type and requirements when its task is edited.
         let task = state.find(&view.id).filter(|task| task.serial.0 == view.serial);
-        let profile = task.and_then(|task| state.queued_profile(task)).unwrap_or(&view.profile);
-        let (code, message) =
-            self.wait_reason(&profile.queue, &profile.kind, &profile.conditions().needs);
+        let run = task.and_then(|task| state.queued_run_of(task));
+        let profile = run.and_then(|run| state.profile_of(run)).unwrap_or(&view.profile);
+        let needs = run.and_then(|run| self.dispatcher.needs_of(state, run));
+        let needs = needs.as_ref().unwrap_or(&profile.conditions().needs);
+        let (code, message) = self.wait_reason(&profile.queue, &profile.kind, needs);
         let since = view.updated_at;
         view.wait = Some(WaitView { code, message, since, until: None, position: None });
     }

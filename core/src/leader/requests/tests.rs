@@ -58,6 +58,7 @@ impl MutationFixture {
             lease: limits::LEASE_TTL,
             durable: false,
             app: "".into(),
+            urls: None,
         };
         let frame = WorkerFrame::Hello(hello);
         self.leader.workers.on_frame(at(0), session, frame, &self.state, &mut self.out);

@@ -12,7 +12,9 @@ use crate::leader::Leader;
 use crate::leader::waits::reason::Survey;
 use crate::leader::workers::sessions::WorkerSession;
 use crate::spec::WorkerRequirements;
-use crate::spec::text::{shell_operand, shell_option, shell_quote};
+use crate::spec::destination::{HTTP_KIND, without_path};
+use crate::spec::secret::URL_PREFIX;
+use crate::spec::text::{shell_operand, shell_quote};
 use crate::spec::workflows::steps;
 use crate::state::view::WaitCode;
 use crate::state::{LineReason, ReadyClass, ReadyRun, State};
@@ -32,18 +34,42 @@ impl Leader {
     ) -> Vec<(&'a str, &'a str, Trouble)> {
         let late = |since: Timestamp| now.wall.since(since) > LATE_AFTER;
         let (passed, survey) = (state.blocked_by_key(), Survey::new(self, now, state));
-        state
+        let classes = state
             .nonempty_classes()
             .filter(|class| state.pause_of("").or(state.pause_of(class.queue)).is_none())
             .take(CLASSES_MAX)
-            .take_while(|_| self.workers.sessions().may_scan())
-            .filter_map(|class| {
-                let since = state.oldest_ready(class.class).filter(|since| late(*since))?;
+            .take_while(|_| self.workers.sessions().may_scan());
+        let mut found = Vec::new();
+        for class in classes {
+            let Some(since) = state.oldest_ready(class.class).filter(|since| late(*since)) else {
+                continue;
+            };
+            let mut add = |runs: ReadyClass<'_>, since, named: &[ReadyRun]| {
+                let trouble = self.waiting_class(&survey, &runs, since, named, state);
+                found.push((class.queue, class.kind, trouble));
+            };
+            let parts = Vec::from_iter(self.dispatcher.parts(state, class.class, LISTED_MAX));
+            if parts.is_empty() {
                 let len = class.len - passed.get(&class.class).copied().unwrap_or(0);
-                let class = ReadyClass { len, ..class };
-                Some((class.queue, class.kind, self.waiting_class(&survey, &class, since, state)))
-            })
-            .collect()
+                let free = state.ready(class.class).filter(|run| !state.is_key_full(run.key));
+                let named = Vec::from_iter(free.take(LISTED_MAX));
+                // A broadcast of a request has a destination, although its class is not split.
+                let needs =
+                    named.first().and_then(|run| self.dispatcher.needs_of(state, run.target));
+                add(
+                    ReadyClass { len, needs: needs.as_ref().unwrap_or(class.needs), ..class },
+                    since,
+                    &named,
+                );
+            }
+            for part in parts {
+                if let Some(first) = part.oldest.first().filter(|run| late(run.since)) {
+                    let runs = ReadyClass { len: part.len, needs: &part.needs, ..class };
+                    add(runs, first.since, &part.oldest);
+                }
+            }
+        }
+        found
     }
 
     /// One trouble for each class whose runs are late, and one for unknown time zones.
@@ -64,11 +90,13 @@ impl Leader {
         troubles
     }
 
+    /// The trouble of a class, or of one part of it. It lists the tasks of the runs in `named`.
     fn waiting_class<'a>(
         &self,
         survey: &Survey<'a>,
         class: &ReadyClass<'a>,
         since: Timestamp,
+        named: &[ReadyRun],
         state: &State,
     ) -> Trouble {
         let runs = match class.len {
@@ -81,13 +109,7 @@ impl Leader {
             let summary = format!("{runs} in queue {} because {why}", class.queue);
             (TroubleKind::Late, cause, summary, advice)
         } else {
-            let start = match class.kind {
-                _ if code == WaitCode::NoWorkerForLabels => "matching --label and --slots".into(),
-                "exec" => "--allow-exec".into(),
-                "http" => "--allow-http URL-PREFIX".into(),
-                other => shell_option("--handler", &format!("{other}=COMMAND")),
-            };
-            let advice = format!("start a worker with {start}");
+            let advice = no_worker_advice(code, class);
             (
                 TroubleKind::NoWorker,
                 TroubleCause::Shortage(code),
@@ -95,11 +117,9 @@ impl Leader {
                 advice,
             )
         };
-        let free = |run: &ReadyRun| !state.is_key_full(run.key);
-        let named = state.ready(class.class).filter(free).take(LISTED_MAX);
         let task =
-            |run: ReadyRun| Some(AffectedTask::find(state, state.id_of(run.target)?, run.since));
-        let mut tasks: Vec<AffectedTask> = named.filter_map(task).collect();
+            |run: &ReadyRun| Some(AffectedTask::find(state, state.id_of(run.target)?, run.since));
+        let mut tasks: Vec<AffectedTask> = named.iter().filter_map(task).collect();
         tasks.dedup_by(|later, first| later.id == first.id);
         let text = TroubleText::new(summary, advice);
         Trouble { cause: Some(cause), tasks, ..text.trouble(trouble, since, class.len as u64) }
@@ -116,6 +136,7 @@ impl Leader {
         let serves = |it: &&WorkerSession| it.accepts_work() && sessions.serves(it, queue, kind);
         let mut serving = sessions.scan().filter(serves).peekable();
         let (served, met) = (serving.peek().is_some(), serving.any(|it| it.meets(needs)));
+        let url = needs.destination().map(|it| format!("the URL at {}", without_path(it)));
         if met && needs.broadcast {
             (
                 WaitCode::NoFreeSlot,
@@ -128,11 +149,20 @@ impl Leader {
                 WaitCode::NoFreeSlot,
                 "every matching worker is busy, reserved or not responding".into(),
             )
+        } else if served
+            && let Some(url) = &url
+            && !sessions.scan().filter(serves).any(|it| it.allows(needs))
+        {
+            (
+                WaitCode::NoWorkerForType,
+                format!("no worker for type {kind} in queue {queue} allows {url}"),
+            )
         } else if served {
             let slots = (needs.extra_slots > 0).then(|| format!("{} slots", needs.slots()).into());
             let durable = needs.durable.then(|| "support for durable tasks".into());
+            let url = url.map(|url| format!("permission for {url}").into());
             let all: Vec<Box<str>> =
-                needs.require.iter().cloned().chain(slots).chain(durable).collect();
+                needs.labels().iter().cloned().chain(slots).chain(durable).chain(url).collect();
             (
                 WaitCode::NoWorkerForLabels,
                 format!("no worker for type {kind} in queue {queue} has {}", all.join(" and ")),
@@ -143,6 +173,30 @@ impl Leader {
                 format!("no connected worker handles type {kind} in queue {queue}"),
             )
         }
+    }
+}
+
+/// How to start a worker for a class that has none.
+fn no_worker_advice(code: WaitCode, class: &ReadyClass<'_>) -> String {
+    let secret = class.needs.destination().and_then(|it| without_path(it).strip_prefix(URL_PREFIX));
+    match (class.kind, secret) {
+        _ if code == WaitCode::NoWorkerForLabels => {
+            let url = class.needs.destination().map_or("", |_| ", and --allow-http");
+            format!("start a worker with matching --label and --slots{url}")
+        }
+        ("exec", _) => "start a worker with --allow-exec".into(),
+        (HTTP_KIND, None) => "start a worker with --allow-http URL-PREFIX, where the prefix \
+                              covers the URL's path too"
+            .into(),
+        (HTTP_KIND, Some(name)) => format!(
+            "start a worker with --allow-secret {name} and an --allow-http prefix that covers the \
+             secret's URL, or restart it if you have corrected the secret"
+        ),
+        // The cluster does not know whether a function or a command implements a type.
+        (kind, _) => format!(
+            "start the worker that defines type {kind}: the SDK worker of its application, or the \
+             `dtask work` that has its handler"
+        ),
     }
 }
 

@@ -33,7 +33,7 @@ pub(in crate::leader) struct Survey<'a> {
 /// The workers that can run the runs of a line.
 #[derive(Default)]
 pub(in crate::leader) struct LineWorkers<'a> {
-    /// Some worker that responds serves the line's queue and type.
+    /// Some worker that responds serves the line's queue and type, and allows its URL.
     is_served: bool,
     responding: Vec<&'a WorkerSession>,
     /// The names of those that do not respond. If none responds, also of the lost ones.
@@ -93,7 +93,7 @@ impl<'a> Survey<'a> {
             sessions.scan().filter(|it| it.accepts_work() && sessions.serves(it, queue, kind))
         {
             let is_silent = worker.unresponsive_at() <= self.now;
-            found.is_served |= !is_silent;
+            found.is_served |= !is_silent && worker.allows(needs);
             if !worker.meets(needs) {
                 continue;
             } else if is_silent {
@@ -133,7 +133,10 @@ impl<'a> Survey<'a> {
         } else if kind == steps::KIND {
             return None;
         }
-        let workers = self.workers(queue, kind, needs);
+        // A reason applies to the whole line, so it considers a URL only if all runs share it.
+        let mut parts = self.leader.dispatcher.parts(self.state, class, 1);
+        let only = parts.next().filter(|_| parts.next().is_none());
+        let workers = self.workers(queue, kind, only.as_ref().map_or(needs, |part| &part.needs));
         let reason = match (workers.responding.is_empty(), workers.is_served) {
             (true, false) => LineReason::new(WaitCode::NoWorkerForType),
             (true, true) => LineReason::new(WaitCode::NoWorkerForLabels),

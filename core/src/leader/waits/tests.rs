@@ -68,6 +68,7 @@ fn connect(rig: &mut LeaderFixture, slots: u32) {
         lease: limits::LEASE_TTL,
         durable: false,
         app: "".into(),
+        urls: None,
     };
     let frame = WorkerFrame::Hello(hello);
     rig.leader.on_confirmed_frame(rig.now, SessionId(2), frame, &rig.state, &mut Outbox::new());

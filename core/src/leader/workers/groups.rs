@@ -79,6 +79,11 @@ impl Capabilities {
         self.queues.is_empty() || !self.namespaces.is_empty()
     }
 
+    /// Whether the worker serves exactly one queue.
+    pub const fn has_one_queue(&self) -> bool {
+        self.queues.len() == 1 && self.namespaces.is_empty()
+    }
+
     pub fn kinds(&self) -> impl Iterator<Item = &str> {
         self.kinds.iter().map(|kind| &**kind)
     }

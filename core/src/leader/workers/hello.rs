@@ -47,8 +47,16 @@ pub(super) fn refusal_reason(hello: &Hello) -> Option<Box<str>> {
     if let Some(odd) = named().find(|name| name.contains(char::is_control)) {
         return Some(alloc::format!("{odd:?}: must not contain control characters").into());
     }
-    let bytes: usize = named().map(|name| name.len()).sum();
     let most = limits::WORKER_NAMES_BYTES_MAX;
+    let bytes: usize = hello.urls.iter().flat_map(|it| it.prefixes()).map(|it| it.len() + 1).sum();
+    if bytes > most {
+        let reason = alloc::format!(
+            "the allowed URLs and secrets total {bytes} bytes, but the limit is {most}; use \
+             fewer, shorter prefixes"
+        );
+        return Some(reason.into());
+    }
+    let bytes: usize = named().map(|name| name.len()).sum();
     (bytes > most).then(|| {
         alloc::format!("types, queues and labels total {bytes} bytes, but the limit is {most}")
             .into()

@@ -448,7 +448,13 @@ impl WorkerSession {
     pub fn meets(&self, needs: &WorkerRequirements) -> bool {
         needs.slots() <= self.hello.slots
             && (self.hello.durable || !needs.durable || Bug::OldWorkerGetsDurableRun.is_on())
-            && needs.require.iter().all(|label| self.has_label(label))
+            && needs.labels().iter().all(|label| self.has_label(label))
+            && self.allows(needs)
+    }
+
+    /// Whether the worker may send a request to a run's destination, if it has one. Upholds S145.
+    pub fn allows(&self, needs: &WorkerRequirements) -> bool {
+        self.hello.urls.as_ref().zip(needs.destination()).is_none_or(|(urls, to)| urls.allows(to))
     }
 
     pub fn has_label(&self, label: &str) -> bool {

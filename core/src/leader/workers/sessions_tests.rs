@@ -15,6 +15,7 @@ fn hello(instance: u64) -> Hello {
         lease: limits::LEASE_TTL,
         durable: false,
         app: "".into(),
+        urls: None,
     }
 }
 

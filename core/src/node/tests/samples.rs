@@ -52,6 +52,7 @@ fn start(sole: &mut TestNode) -> Vec<(Token, AttemptEvent)> {
         lease,
         durable: false,
         app: "".into(),
+        urls: None,
     };
     tell(sole, WorkerFrame::Hello(hello));
     events(sole.turns(10))

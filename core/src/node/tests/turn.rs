@@ -145,6 +145,7 @@ fn large_attempts_are_delivered_over_consecutive_turns() {
         lease,
         durable: false,
         app: "".into(),
+        urls: None,
     };
     sole.step(Input::Worker { session: SessionId(1), frame: WorkerFrame::Hello(hello) });
     let mut sent = Vec::new();

@@ -7,6 +7,7 @@ pub(super) mod keys;
 pub(super) mod profiles;
 pub(super) mod queues;
 pub(super) mod ready;
+pub(super) mod requests;
 pub(super) mod slab;
 pub(super) mod table;
 pub(super) mod timers;

@@ -10,12 +10,14 @@ use alloc::vec::Vec;
 
 use super::keys::{KeyId, KeyIndex};
 use super::queues::{ClassId, QueueId, QueueIndex, QueueState};
+use super::requests::RequestLog;
 use super::slab::Slab;
 use super::usage::NamespaceUsage;
 use crate::change_list::ChangeList;
 use crate::id::{RecordRef, Slot};
 use crate::invariant::Assume;
 use crate::spec::WorkerRequirements;
+use crate::spec::destination::HTTP_KIND;
 use crate::state::rows::record::Phase;
 use crate::time::Timestamp;
 
@@ -34,6 +36,8 @@ pub(crate) struct MatchClass {
     pub(crate) queue: QueueId,
     pub(crate) kind: Box<str>,
     pub(crate) needs: WorkerRequirements,
+    /// The runs are `http` tasks that take a slot.
+    pub(crate) sends_requests: bool,
     pub(crate) len: usize,
     /// Distinguishes this class from earlier ones with the same id. Caches must compare it.
     pub(crate) generation: u64,
@@ -52,6 +56,7 @@ pub(crate) struct Classes {
     nonempty: BTreeSet<ClassId>,
     /// Records each class in which a run is queued or removed.
     changes: ChangeList,
+    pub(crate) requests: RequestLog,
     /// How many classes were ever created.
     generation: u64,
 }
@@ -81,8 +86,17 @@ impl Classes {
         let (kind, needs) = sort;
         self.generation += 1;
         let lists = [ListEnds { head: Slot::NONE, tail: Slot::NONE }; PRIORITIES];
-        let new =
-            MatchClass { queue, kind, needs, len: 0, generation: self.generation, lists, refs: 1 };
+        let sends_requests = *kind == *HTTP_KIND && !needs.broadcast;
+        let new = MatchClass {
+            queue,
+            kind,
+            needs,
+            sends_requests,
+            len: 0,
+            generation: self.generation,
+            lists,
+            refs: 1,
+        };
         self.classes[number as usize] = Some(new);
         class
     }
@@ -110,6 +124,13 @@ impl Classes {
         &self.changes
     }
 
+    /// Logs a change of a run, if its class sends requests.
+    pub(crate) fn record_request(&mut self, class: ClassId, slot: Slot) {
+        if self.get(class).is_some_and(|entry| entry.sends_requests) {
+            self.requests.record(slot);
+        }
+    }
+
     /// The classes that have a ready run, in order of id.
     pub(crate) fn nonempty(&self) -> impl Iterator<Item = ClassId> + '_ {
         self.nonempty.iter().copied()
@@ -135,6 +156,7 @@ impl Classes {
             self.update_queue(class, |queue| queue.ready_classes += 1);
         }
         self.changes.record(class.0 as usize);
+        self.record_request(class, slot);
         link(slab, before, |_, next| *next = slot);
         link(slab, slot, |prev, next| (*prev, *next) = (before, Slot::NONE));
     }
@@ -150,6 +172,7 @@ impl Classes {
         let behind = core::mem::replace(&mut entry.lists[priority].head, slot);
         entry.len += 1;
         self.changes.record(class.0 as usize);
+        self.record_request(class, slot);
         link(slab, behind, |prev, _| *prev = slot);
         link(slab, slot, |prev, next| (*prev, *next) = (Slot::NONE, behind));
     }
@@ -172,6 +195,7 @@ impl Classes {
             self.update_queue(class, |queue| queue.ready_classes -= 1);
         }
         self.changes.record(class.0 as usize);
+        self.record_request(class, slot);
         link(slab, prev, |_, link| *link = next);
         link(slab, next, |link, _| *link = prev);
     }

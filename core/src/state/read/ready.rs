@@ -4,11 +4,13 @@
 use crate::change_list::ChangeList;
 use crate::id::{RecordRef, Slot};
 use crate::limits;
-use crate::spec::{Profile, WorkerRequirements};
+use crate::spec::WorkerRequirements;
+use crate::spec::destination::HTTP_KIND;
 use crate::state::State;
 use crate::state::index::keys::{KeyId, KeyWaiters};
 use crate::state::index::queues::{ClassId, QueueId};
 use crate::state::index::ready::{PRIORITIES, ReadyClass, ReadyRun};
+use crate::state::index::requests::RequestLog;
 use crate::state::rows::limits::AHEAD_MICROS;
 use crate::state::rows::record::{Phase, Record};
 use crate::time::Timestamp;
@@ -25,6 +27,18 @@ pub struct ReadyQueue {
 /// A planner's position in one class: for each priority, the first run that it has not assigned.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadyCursor([Slot; PRIORITIES]);
+
+impl ReadyCursor {
+    /// A cursor over only some runs of a class. `first` returns the first of them at a priority.
+    pub(crate) fn starting_at(first: impl Fn(u8) -> Option<Slot>) -> Self {
+        Self(core::array::from_fn(|priority| first(priority as u8).unwrap_or(Slot::NONE)))
+    }
+
+    /// Moves to the next run of a priority.
+    pub(crate) fn move_to(&mut self, priority: u8, next: Option<Slot>) {
+        self.0[usize::from(priority).min(PRIORITIES - 1)] = next.unwrap_or(Slot::NONE);
+    }
+}
 
 impl State {
     /// The classes with ready runs that may start now, in order of id.
@@ -56,7 +70,7 @@ impl State {
         self.classes.walk(self.records.slab(), class).filter_map(|slot| self.ready_run(slot))
     }
 
-    fn ready_run(&self, slot: Slot) -> Option<ReadyRun> {
+    pub(crate) fn ready_run(&self, slot: Slot) -> Option<ReadyRun> {
         let record = self.records.get(slot)?;
         let Phase::Ready { sequence, .. } = record.phase else { return None };
         Some(self.run_of_record(slot, record, sequence))
@@ -126,6 +140,21 @@ impl State {
         self.classes.changes()
     }
 
+    /// Records the runs of the classes that [send requests](Self::sends_requests).
+    pub(crate) const fn request_changes(&self) -> &RequestLog {
+        &self.classes.requests
+    }
+
+    /// Whether the runs of a class are `http` tasks that take a slot.
+    pub(crate) fn sends_requests(&self, class: ClassId) -> bool {
+        self.classes.get(class).is_some_and(|entry| entry.sends_requests)
+    }
+
+    /// The payload of a run of the type `http`.
+    pub fn request_of(&self, run: RecordRef) -> Option<&[u8]> {
+        (*self.profile_of(run)?.kind == *HTTP_KIND).then(|| self.records.payload_of(run.slot))
+    }
+
     /// Records the id of each queue for which [`Self::is_restricted`] or [`Self::closed_until`] may
     /// have changed.
     pub(crate) const fn queue_changes(&self) -> &ChangeList {
@@ -164,10 +193,9 @@ impl State {
         u32::try_from(before + 1).ok()
     }
 
-    /// The profile of the task's newest queued run.
-    pub(crate) fn queued_profile(&self, task: RecordRef) -> Option<&Profile> {
-        let run = self.records.get(self.queued_run(task.slot)?)?;
-        Some(&self.records.profile(run.profile)?.profile)
+    /// The task's newest queued run.
+    pub(crate) fn queued_run_of(&self, task: RecordRef) -> Option<RecordRef> {
+        Some(self.ready_run(self.queued_run(task.slot)?)?.target)
     }
 
     /// The slot of the task's newest queued run.
@@ -227,6 +255,6 @@ impl State {
             )
             | None => Slot::NONE,
         };
-        cursor.0[usize::from(run.priority).min(PRIORITIES - 1)] = next;
+        cursor.move_to(run.priority, Some(next));
     }
 }

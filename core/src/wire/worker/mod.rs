@@ -26,6 +26,7 @@ use crate::frame::{
 use crate::id::{InstanceId, NodeId, RunNumber, SessionId, Token};
 use crate::limits;
 use crate::spec::TraceContext;
+use crate::spec::destination::AllowedUrls;
 use crate::spec::{AttemptOutcome, StopReason};
 use crate::time::Timestamp;
 
@@ -247,6 +248,7 @@ pub fn decode_leader_frame(message: pb::LeaderToWorker) -> Result<LeaderFrame, F
 }
 
 fn encode_hello(hello: Hello) -> pb::WorkerHello {
+    let urls = hello.urls.map(|urls| *urls).unwrap_or_default();
     pb::WorkerHello {
         name: hello.name.into_string(),
         instance: hello.instance.0,
@@ -259,6 +261,8 @@ fn encode_hello(hello: Hello) -> pb::WorkerHello {
         durable: hello.durable,
         reads_key_run: hello.durable,
         app: hello.app.into_string(),
+        allowed_urls: strings(urls.allowed),
+        excluded_urls: strings(urls.excluded),
         lease_ms: u32::try_from(hello.lease.as_millis()).unwrap_or(u32::MAX),
     }
 }
@@ -267,6 +271,8 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
     if hello.slots == 0 || hello.slots > limits::WORKER_SLOTS_MAX {
         return Err(FrameError::Invalid { field: "slots" });
     }
+    let [allowed, excluded] = [hello.allowed_urls, hello.excluded_urls]
+        .map(|list| Vec::from_iter(list.into_iter().map(Box::<str>::from)));
     Ok(Hello {
         name: name("name", hello.name)?,
         instance: InstanceId(positive("instance", hello.instance)?),
@@ -279,6 +285,7 @@ fn decode_hello(hello: pb::WorkerHello) -> Result<Hello, FrameError> {
         // Without `key_run`, a retry would repeat a step under another idempotency key (P19.8).
         durable: hello.durable && hello.reads_key_run,
         app: hello.app.into(),
+        urls: (!allowed.is_empty()).then(|| Box::new(AllowedUrls { allowed, excluded })),
         lease: match hello.lease_ms {
             0 => limits::LEASE_TTL,
             ms => Duration::from_millis(ms.into()),

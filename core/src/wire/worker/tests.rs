@@ -21,6 +21,10 @@ fn worker_frames() -> Vec<WorkerFrame> {
             lease: Duration::from_secs(30),
             durable: false,
             app: "shop".into(),
+            urls: Some(Box::new(AllowedUrls {
+                allowed: vec!["secret:".into()],
+                excluded: vec!["secret:ops/".into()],
+            })),
         }),
         WorkerFrame::Heartbeat { seq: 7, tokens: vec![Token(1)] },
         WorkerFrame::Started(vec![(Token(1), Timestamp::from_micros(-3))]),

@@ -127,6 +127,26 @@ pub fn parse(payload: &[u8]) -> Result<HttpPayload, String> {
     })
 }
 
+/// The [destination](dtask_core::spec::destination) of a payload, by which the leader chooses a
+/// worker. `None` if the payload has no valid URL.
+pub fn read_destination(payload: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Target {
+        url: String,
+    }
+    let Target { url } = serde_json::from_slice(payload).ok()?;
+    if let Some(name) = url.strip_prefix(URL_PREFIX) {
+        return is_valid_name(name).then(|| secret_destination(name));
+    }
+    let url = parse_url(None, &url).ok()?;
+    Some(format!("{}{}/", url.origin().ascii_serialization(), url.path()))
+}
+
+/// The destination of a request whose URL is in the secret `name`.
+pub fn secret_destination(name: &str) -> String {
+    format!("{URL_PREFIX}{name}/")
+}
+
 /// Parses a URL that a worker could request, optionally relative to `base`. The error message is a
 /// sentence without its subject.
 pub fn parse_url(base: Option<&Url>, text: &str) -> Result<Url, String> {

@@ -282,6 +282,7 @@ mod tests {
             lease,
             durable: false,
             app: "".into(),
+            urls: None,
         };
         resolve_queues(&mut hello, Some("shop"), Some(&grant)).ok().map(|()| hello)
     }

@@ -71,7 +71,8 @@ impl Handlers {
     }
 
     /// Registers the type `http`, which sends the request in a task's payload to an allowed URL.
-    pub fn http(self, requests: HttpSettings) -> Result<Self, HandlerError> {
+    pub fn http(mut self, requests: HttpSettings) -> Result<Self, HandlerError> {
+        self.urls = Some(requests.allowed_urls(&self.builtin.secrets));
         let runner = HttpRunner::new(requests, self.builtin.secrets.clone());
         self.runner(HTTP, runner)
     }

@@ -110,7 +110,7 @@ async fn redirect_is_checked_again_and_drops_headers_for_another_host() {
         json!({"url": url, "body": 1, "headers": {"X-Key": "secret"}})
     };
     let below = format!("{host}/status");
-    for (allowed, target) in [(&other, &*other), (&host, &*other), (&below, "")] {
+    for (allowed, target) in [(&host, &*other), (&below, "")] {
         let ending = run(to(&[allowed]), sent(307, target)).await;
         assert!(!ending.retryable && ending.error.starts_with("URL_NOT_ALLOWED"), "{ending:?}");
     }

@@ -1,5 +1,6 @@
 //! A node campaigns only with a cause (S68), and does so when it has one (L16).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtask_core::consensus::{Envelope, EnvelopeBody, RaftRole};
@@ -22,6 +23,10 @@ pub(super) struct Elections {
     leader: Option<(NodeId, Option<Instant>)>,
     /// For how long it had been refusing them, if it did so in this turn (P3.10).
     refused_for: Option<Duration>,
+    /// How often each peer has started, by its latest vitals.
+    starts: BTreeMap<NodeId, u64>,
+    /// The leader has restarted since its latest append or heartbeat (P3.10).
+    has_leader_restarted: bool,
     /// The latest term in which a leader has told this node to campaign.
     asked_in: Option<u64>,
     /// The node had a wrong clock in its previous turn.
@@ -41,6 +46,13 @@ impl Elections {
         (now, ran): (Instant, Duration),
         envelope: &Envelope,
     ) {
+        if let Some(starts) = envelope.vitals.as_ref().map(|vitals| vitals.seq >> 32) {
+            let from = envelope.from.0;
+            let is_leader = node.consensus().leader() == Some(from)
+                || self.leader.is_some_and(|(leader, _)| leader == from);
+            let is_new = self.starts.insert(from, starts).is_some_and(|before| before < starts);
+            self.has_leader_restarted |= is_leader && is_new;
+        }
         let EnvelopeBody::Raft(messages) = &envelope.body else { return };
         for message in messages.iter().filter(|it| it.kind == kind::TIMEOUT_NOW) {
             let is_led = self.heard_at.is_some_and(|at| now.since(at) < millis(300));
@@ -51,6 +63,7 @@ impl Elections {
             match message.kind {
                 kind::APPEND | kind::HEARTBEAT => {
                     (self.heard_at, self.leader) = (Some(now), Some((envelope.from.0, None)));
+                    self.has_leader_restarted = false;
                 }
                 kind::TIMEOUT_NOW => self.asked_in = self.asked_in.max(Some(message.term)),
                 _ => {}
@@ -66,7 +79,8 @@ impl Elections {
 
     pub(super) fn check_turn(&mut self, turn: &NodeTurn<'_>, peers: &Peers) -> Verdict {
         let (now, before, own) = (turn.now.mono, turn.before.role, turn.config.id);
-        let leader_is_dead = self.refused_for.take().is_some_and(|span| span > millis(100));
+        let leader_is_dead = self.refused_for.take().is_some_and(|span| span > millis(100))
+            || self.has_leader_restarted;
         if (before.role, turn.role.role) == (RaftRole::Follower, RaftRole::Candidate)
             && self.asked_in < Some(before.term)
         {

@@ -1,5 +1,5 @@
 //! A reference planner, which must make the same dispatch decisions as the leader (P2.2, P17.8,
-//! L12, L13).
+//! L12, L13, L29, L30).
 //!
 //! The leader plans from indexes that it updates incrementally. This planner has none: in each plan
 //! it scans every worker and every ready class. It runs inside the leader's turn, so it reports a
@@ -7,6 +7,7 @@
 //! leader pairs runs, withholds all slots or looks for a slot for a new run.
 
 mod order;
+mod parts;
 mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,10 @@ use dtask_core::state::{ClassId, ReadyQueue, State};
 use dtask_core::time::Timestamp;
 
 use order::{Candidate, DispatchOrder};
+use parts::{Part, Prefixes};
 use slots::{ClassWorkers, Seat, Slots};
+
+pub use parts::read_destination;
 
 const BY_AGE_EVERY: u32 = 17;
 /// With more due timers than this, all slots are withheld.
@@ -30,13 +34,16 @@ const WAKING_MAX: usize = 100;
 /// How far a queue may run ahead of its rate.
 const AHEAD_MICROS: i64 = 100_000;
 
+/// For some classes, the class's generation and a run that was chosen by age but did not fit.
+type Owed = BTreeMap<(ClassId, Part), (Option<u64>, RecordRef)>;
+
 /// Repeats the dispatch decisions of one leadership.
 #[derive(Debug, Default)]
 pub struct ReferencePlanner {
     at: Timestamp,
     slots: Slots,
-    /// For some classes, the class's generation and a run that was chosen by age but did not fit.
-    owed: BTreeMap<ClassId, (Option<u64>, RecordRef)>,
+    owed: Owed,
+    prefixes: Prefixes,
 }
 
 impl DispatchObserver for ReferencePlanner {
@@ -45,9 +52,11 @@ impl DispatchObserver for ReferencePlanner {
             DispatchEvent::Began { now, at, state, sessions } => {
                 self.at = at;
                 self.slots.refresh(now, sessions);
-                self.owed.retain(|class, (generation, run)| {
+                self.prefixes.learn(sessions);
+                self.owed.retain(|(class, part), (generation, run)| {
                     state.class_generation(*class) == *generation
                         && state.ready_class_of(*run) == Some(*class)
+                        && self.prefixes.part_of(state, *run) == *part
                 });
                 self.withhold_for_waking(state);
                 for (_, queue, kind, needs) in startable(state, at) {
@@ -72,7 +81,8 @@ impl DispatchObserver for ReferencePlanner {
             DispatchEvent::WithheldForReady { .. } => {}
             DispatchEvent::WithheldAll => self.slots.withhold_all(),
             DispatchEvent::Reserved { queue, kind, instance } => {
-                let expected = self.slots.take_unwanted(queue, kind);
+                let may_start = !self.prefixes.splits(kind);
+                let expected = may_start.then(|| self.slots.take_unwanted(queue, kind)).flatten();
                 assert_eq!(instance, expected, "the reference planner reserves another worker");
             }
         }
@@ -102,15 +112,25 @@ impl ReferencePlanner {
         if self.slots.is_full() {
             return pairings;
         }
-        let classes: Vec<ClassWorkers<'_>> = startable(state, self.at)
-            .filter(|(_, _, kind, needs)| takes_slots(kind, needs))
-            .filter_map(|(ready, queue, kind, needs)| {
-                self.slots.workers_of(ready, (queue, kind, needs), sessions)
-            })
-            .collect();
-        let mut order = DispatchOrder::of(state, classes.iter().map(|class| class.ready));
-        for (class, (_, run)) in &self.owed {
-            let oldest = order.oldest(|line| classes[line].ready.class == *class);
+        let (mut classes, mut listed) = (Vec::new(), Vec::new());
+        for (ready, queue, kind, needs) in
+            startable(state, self.at).filter(|it| takes_slots(it.2, it.3))
+        {
+            for (part, runs) in self.prefixes.parts(state, ready.class, kind) {
+                if let Some(class) =
+                    self.slots.workers_of(ready, part, (queue, kind, needs), sessions)
+                {
+                    classes.push(class);
+                    listed.push(runs);
+                }
+            }
+        }
+        let lines = classes.iter().zip(listed).map(|(it, runs)| (it.ready, it.part.clone(), runs));
+        let mut order = DispatchOrder::of(state, &self.prefixes, lines);
+        let mut owed = Vec::from_iter(self.owed.iter().map(|(key, (_, run))| (key, run)));
+        owed.sort_unstable_by_key(|(key, run)| (key.0, **run));
+        for (key, run) in owed {
+            let oldest = order.oldest(|line| classes[line].key() == *key);
             if let Some(next) = oldest.filter(|it| it.run.target == *run)
                 && let Some(seat) = self.slots.choose(&classes[next.served], &next.run, self.at)
             {
@@ -123,37 +143,27 @@ impl ReferencePlanner {
         {
             let seat = self.slots.choose(&classes[first.served], &first.run, self.at);
             let Some(seat) = seat else { continue };
-            let next = self.by_age(seat, &classes, &mut order, state).unwrap_or(first);
-            order.take(&next);
+            let (slots, is_large) = (&mut self.slots, classes[first.served].is_large());
+            let mut next = earlier_turn(slots, seat, &classes, &mut order, first).unwrap_or(first);
+            loop {
+                match by_age(slots, &mut self.owed, seat, &classes, &mut order, state) {
+                    Some(oldest) => next = oldest,
+                    None => slots.count_turn(seat, next.run.priority, classes[next.served].turn),
+                }
+                order.take(&next);
+                pairings.push(slots.start(seat, &classes[next.served], &next.run));
+                // All queues that come before a large run have their turns at once.
+                let continues = is_large
+                    && next.run.target != first.run.target
+                    && pairings.len() < ENTRY_COMMANDS_MAX;
+                let earlier =
+                    continues.then(|| earlier_turn(slots, seat, &classes, &mut order, first));
+                let Some(earlier) = earlier.flatten() else { break };
+                next = earlier;
+            }
             order.advance(&first, &next);
-            pairings.push(self.slots.start(seat, &classes[next.served], &next.run));
         }
         pairings
-    }
-
-    /// The oldest run that this worker can take, if its group's next start is chosen by age.
-    fn by_age(
-        &mut self,
-        seat: Seat,
-        classes: &[ClassWorkers<'_>],
-        order: &mut DispatchOrder<'_>,
-        state: &State,
-    ) -> Option<Candidate> {
-        if !self.slots.starts(seat).wrapping_add(1).is_multiple_of(BY_AGE_EVERY) {
-            return None;
-        }
-        let oldest = order.oldest(|line| {
-            let class = &classes[line];
-            class.is_served_by_group_of(seat)
-                && class.has_eligible_worker()
-                && !self.owed.contains_key(&class.ready.class)
-        })?;
-        if self.slots.fits(seat, &classes[oldest.served]) {
-            return Some(oldest);
-        }
-        let class = classes[oldest.served].ready.class;
-        self.owed.insert(class, (state.class_generation(class), oldest.run.target));
-        order.oldest(|line| self.slots.fits(seat, &classes[line]))
     }
 
     /// The classes of workflows, and of broadcasts for which a worker is connected.
@@ -175,6 +185,50 @@ impl ReferencePlanner {
         });
         opens.min()
     }
+}
+
+/// The oldest run that this worker can take, if its group's next start is chosen by age.
+fn by_age(
+    slots: &Slots,
+    owed: &mut Owed,
+    seat: Seat,
+    classes: &[ClassWorkers<'_>],
+    order: &mut DispatchOrder<'_>,
+    state: &State,
+) -> Option<Candidate> {
+    if !slots.starts(seat).wrapping_add(1).is_multiple_of(BY_AGE_EVERY) {
+        return None;
+    }
+    let oldest = order.oldest(|line| {
+        let class = &classes[line];
+        class.is_served_by_group_of(seat)
+            && class.has_eligible_worker()
+            && !owed.contains_key(&class.key())
+    })?;
+    let class = &classes[oldest.served];
+    if slots.fits(seat, class) {
+        return Some(oldest);
+    }
+    owed.insert(class.key(), (state.class_generation(class.ready.class), oldest.run.target));
+    order.oldest(|line| slots.fits(seat, &classes[line]))
+}
+
+/// The run that this worker starts before `first`: at the same priority, the oldest of the first
+/// queue between the one that the worker served last and that of `first`.
+fn earlier_turn(
+    slots: &Slots,
+    seat: Seat,
+    classes: &[ClassWorkers<'_>],
+    order: &mut DispatchOrder<'_>,
+    first: Candidate,
+) -> Option<Candidate> {
+    let last = slots.last_turn(seat, first.run.priority)?;
+    let distance = |line: usize| classes[line].turn.after(last);
+    let heads = order.firsts(|line| {
+        distance(line) < distance(first.served) && slots.suits(seat, &classes[line])
+    });
+    let equal = heads.into_iter().filter(|it| it.run.priority == first.run.priority);
+    equal.min_by_key(|it| (distance(it.served), it.run.sequence))
 }
 
 /// The classes with ready runs that may start at `at`, each with its queue, type and requirements.

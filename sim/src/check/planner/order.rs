@@ -11,6 +11,8 @@ use dtask_core::state::{
     ClassId, KeyId, KeyWaiters, QueueId, ReadyCursor, ReadyQueue, ReadyRun, State,
 };
 
+use super::parts::{Part, Prefixes};
+
 /// The first position for runs that join a ready queue during the plan, above any in the state.
 const JOINED_START: u64 = 1 << 62;
 
@@ -22,7 +24,39 @@ struct QueueCursor {
     served: usize,
     /// The index into `left`, if the task queue has a limit.
     budget: Option<usize>,
-    rest: ReadyCursor,
+    part: Part,
+    rest: Rest,
+}
+
+/// The runs of a ready queue that the plan has not passed.
+#[derive(Debug)]
+enum Rest {
+    Whole(ReadyCursor),
+    /// The runs of one part, by priority and then by age.
+    Listed(Vec<ReadyRun>),
+}
+
+impl Rest {
+    fn first(&self, state: &State) -> Option<ReadyRun> {
+        match self {
+            Self::Whole(cursor) => state.first_of(cursor),
+            Self::Listed(runs) => runs.first().copied(),
+        }
+    }
+
+    fn oldest(&self, state: &State) -> Option<ReadyRun> {
+        match self {
+            Self::Whole(cursor) => state.oldest_of(cursor),
+            Self::Listed(runs) => runs.iter().min_by_key(|run| run.sequence).copied(),
+        }
+    }
+
+    fn pass(&mut self, state: &State, run: &ReadyRun) {
+        match self {
+            Self::Whole(cursor) => state.advance_cursor(cursor, run),
+            Self::Listed(runs) => runs.retain(|other| other.target != run.target),
+        }
+    }
 }
 
 /// A ready run that may start next, with the ready queue that it comes from.
@@ -39,6 +73,7 @@ pub(super) struct Candidate {
 #[derive(Debug)]
 pub(super) struct DispatchOrder<'a> {
     state: &'a State,
+    prefixes: &'a Prefixes,
     lines: Vec<QueueCursor>,
     /// The head of each ready queue, and the runs that joined during the plan. A head that was
     /// taken meanwhile stands for the run after it.
@@ -57,13 +92,20 @@ pub(super) struct DispatchOrder<'a> {
 }
 
 impl<'a> DispatchOrder<'a> {
-    /// Merges these ready queues.
-    pub(super) fn of(state: &'a State, ready: impl Iterator<Item = ReadyQueue>) -> Self {
+    /// Merges these ready queues. One that is a part of its class comes with its runs.
+    pub(super) fn of(
+        state: &'a State,
+        prefixes: &'a Prefixes,
+        ready: impl Iterator<Item = (ReadyQueue, Part, Vec<ReadyRun>)>,
+    ) -> Self {
         let (mut lines, mut firsts) = (Vec::new(), Vec::new());
         let (mut left, mut budgets) = (Vec::new(), BTreeMap::<QueueId, usize>::new());
-        for (served, line) in ready.enumerate() {
-            let rest = state.ready_cursor(line.class);
-            let Some(first) = state.first_of(&rest) else { continue };
+        for (served, (line, part, runs)) in ready.enumerate() {
+            let rest = match part {
+                Part::Whole => Rest::Whole(state.ready_cursor(line.class)),
+                Part::Unreadable | Part::Under(_) => Rest::Listed(runs),
+            };
+            let Some(first) = rest.first(state) else { continue };
             let budget = (line.capacity < u32::MAX).then(|| {
                 *budgets.entry(line.queue).or_insert_with(|| {
                     left.push(line.capacity);
@@ -71,10 +113,11 @@ impl<'a> DispatchOrder<'a> {
                 })
             });
             firsts.push((first.priority, Reverse(first.sequence), Reverse(lines.len())));
-            lines.push(QueueCursor { class: line.class, served, budget, rest });
+            lines.push(QueueCursor { class: line.class, served, budget, part, rest });
         }
         Self {
             state,
+            prefixes,
             lines,
             heads: firsts.into(),
             by_age: None,
@@ -100,7 +143,7 @@ impl<'a> DispatchOrder<'a> {
                 }
                 continue;
             }
-            let Some(run) = self.state.first_of(&planned.rest) else { continue };
+            let Some(run) = planned.rest.first(self.state) else { continue };
             if run.sequence == position && !self.is_key_exhausted(&run) {
                 return Some(Candidate { line, position, run, served });
             }
@@ -109,9 +152,23 @@ impl<'a> DispatchOrder<'a> {
         None
     }
 
+    /// The first run of each of these ready queues that may still start one.
+    pub(super) fn firsts(&mut self, could: impl Fn(usize) -> bool) -> Vec<Candidate> {
+        let mut firsts = Vec::new();
+        for line in 0..self.lines.len() {
+            let served = self.lines[line].served;
+            if could(served) && may_start(&self.lines[line], &self.left) {
+                let candidate =
+                    |run: ReadyRun| Candidate { line, position: run.sequence, run, served };
+                firsts.extend(self.head(line).map(candidate));
+            }
+        }
+        firsts
+    }
+
     pub(super) fn oldest(&mut self, could: impl Fn(usize) -> bool) -> Option<Candidate> {
         if self.by_age.is_none() {
-            let age = |line: &QueueCursor| self.state.oldest_of(&line.rest).map(|run| run.sequence);
+            let age = |line: &QueueCursor| line.rest.oldest(self.state).map(|run| run.sequence);
             let ages = self.lines.iter().enumerate();
             let ages = ages.filter_map(|(number, line)| Some((age(line)?, number)));
             self.by_age = Some(ages.collect());
@@ -119,7 +176,7 @@ impl<'a> DispatchOrder<'a> {
         let mut from = (0, 0);
         while let Some(&(age, line)) = self.by_age.iter().flat_map(|it| it.range(from..)).next() {
             let planned = &self.lines[line];
-            let run = self.state.oldest_of(&planned.rest)?;
+            let run = planned.rest.oldest(self.state)?;
             // The seeded bug applies to both planners, so that it tests the fairness checker.
             let blocked = Bug::FullKeyBlocksOldestRun.is_on() && self.is_key_exhausted(&run);
             if blocked || !could(planned.served) || !may_start(planned, &self.left) {
@@ -171,7 +228,9 @@ impl<'a> DispatchOrder<'a> {
         let class = self.lines[line].class;
         let behind = self.behind.entry((line, key, priority));
         let behind = behind.or_insert_with(|| state.key_waiters(key, class, priority));
-        if let Some(run) = behind.next().and_then(|slot| state.key_waiter(slot)) {
+        if let Some(run) = behind.next().and_then(|slot| state.key_waiter(slot))
+            && self.prefixes.part_of(state, run.target) == self.lines[line].part
+        {
             self.last_position += 1;
             self.join(line, self.last_position, run);
         }
@@ -182,11 +241,18 @@ impl<'a> DispatchOrder<'a> {
         self.heads.push((run.priority, Reverse(turn), Reverse(line)));
     }
 
-    /// Pushes the ready queue's first run whose key allows it to start.
     fn push_head(&mut self, line: usize) {
-        while let Some(run) = self.state.first_of(&self.lines[line].rest) {
+        if let Some(run) = self.head(line) {
+            self.heads.push((run.priority, Reverse(run.sequence), Reverse(line)));
+        }
+    }
+
+    /// The ready queue's first run whose key allows it to start.
+    fn head(&mut self, line: usize) -> Option<ReadyRun> {
+        loop {
+            let run = self.lines[line].rest.first(self.state)?;
             if !self.is_key_exhausted(&run) {
-                return self.heads.push((run.priority, Reverse(run.sequence), Reverse(line)));
+                return Some(run);
             }
             self.skip(line, &run);
         }
@@ -194,11 +260,11 @@ impl<'a> DispatchOrder<'a> {
 
     fn skip(&mut self, line: usize, run: &ReadyRun) {
         let rest = &mut self.lines[line].rest;
-        let before = self.by_age.as_ref().and_then(|_| self.state.oldest_of(rest));
-        self.state.advance_cursor(rest, run);
+        let before = self.by_age.as_ref().and_then(|_| rest.oldest(self.state));
+        rest.pass(self.state, run);
         if let (Some(ages), Some(before)) = (&mut self.by_age, before) {
             ages.remove(&(before.sequence, line));
-            ages.extend(self.state.oldest_of(rest).map(|run| (run.sequence, line)));
+            ages.extend(rest.oldest(self.state).map(|run| (run.sequence, line)));
         }
     }
 

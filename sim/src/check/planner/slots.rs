@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dtask_core::id::{InstanceId, RecordRef};
-use dtask_core::leader::dispatch::Pairing;
+use dtask_core::leader::dispatch::{Pairing, Turn};
 use dtask_core::leader::workers::groups::Capabilities;
 use dtask_core::leader::workers::sessions::Sessions;
 use dtask_core::spec::WorkerRequirements;
-use dtask_core::state::{ReadyQueue, ReadyRun};
+use dtask_core::state::{ClassId, ReadyQueue, ReadyRun};
 use dtask_core::time::{Instant, Timestamp};
+
+use super::parts::Part;
 
 /// How long the first worker is kept clear for a large run (P17.8).
 const CLEARING_SECONDS: u64 = 60;
@@ -21,6 +23,10 @@ pub(super) struct Slots {
     groups: Vec<Group>,
     /// The workers whose free slots the latest pairing kept, each with the large run.
     pub(super) kept: BTreeMap<InstanceId, RecordRef>,
+    /// The arrival number of each worker's latest session.
+    arrivals: BTreeMap<InstanceId, u64>,
+    /// The queue that was served last, by the arrival number of a session and by priority.
+    turns: BTreeMap<(u64, u8), Turn>,
 }
 
 #[derive(Debug, Default)]
@@ -31,6 +37,8 @@ struct Group {
     /// The round-robin position in `members`.
     next_member: usize,
     starts: u32,
+    /// The queue that any member served last, by priority.
+    turns: BTreeMap<u8, Turn>,
     /// New runs do not get these slots.
     withheld: bool,
     /// Nor do they get these, because a ready run may need them that no pairing has considered.
@@ -47,6 +55,8 @@ pub(super) struct Seat {
 /// The workers of one ready class.
 pub(super) struct ClassWorkers<'a> {
     pub(super) ready: ReadyQueue,
+    pub(super) part: Part,
+    pub(super) turn: Turn,
     needs: &'a WorkerRequirements,
     groups: Vec<usize>,
     /// If the class has requirements: each worker that meets them, with its preferred labels.
@@ -68,6 +78,7 @@ impl Slots {
             if !Arc::ptr_eq(&group.capabilities, capabilities) {
                 (group.capabilities, group.next_member) = (capabilities.clone(), 0);
             }
+            self.arrivals.insert(session.hello.instance, session.arrival);
             let free = sessions.free_slots(now, session);
             group.members.extend((free > 0).then_some((session.hello.instance, free)));
         }
@@ -108,21 +119,26 @@ impl Slots {
     pub(super) fn workers_of<'a>(
         &self,
         ready: ReadyQueue,
+        part: Part,
         (queue, kind, needs): (&str, &str, &'a WorkerRequirements),
         sessions: &Sessions,
     ) -> Option<ClassWorkers<'a>> {
         let groups: Vec<usize> = self.serving(queue, kind).collect();
         groups.iter().find(|group| self.groups[**group].free() > 0)?;
-        let eligible = (*needs != WorkerRequirements::default()).then(|| {
+        let prefix = if let Part::Under(prefix) = &part { Some(&**prefix) } else { None };
+        let eligible = (*needs != WorkerRequirements::default() || prefix.is_some()).then(|| {
             let all = sessions.iter().map(|(_, session)| session);
             all.filter(|it| groups.contains(&it.group.0) && it.meets(needs))
+                .filter(|it| {
+                    it.hello.urls.as_ref().zip(prefix).is_none_or(|(urls, to)| urls.allows(to))
+                })
                 .map(|it| {
                     let preferred = needs.prefer.iter().filter(|label| it.has_label(label));
                     (it.hello.instance, preferred.count())
                 })
                 .collect()
         });
-        Some(ClassWorkers { ready, needs, groups, eligible })
+        Some(ClassWorkers { ready, part, turn: Turn::of(queue), needs, groups, eligible })
     }
 
     /// A worker with enough free slots for `run`. If there is none, one worker is kept clear.
@@ -180,6 +196,31 @@ impl Slots {
             && free >= class.needs.slots()
     }
 
+    /// Whether the class fits this worker, and prefers no other that has enough free slots.
+    pub(super) fn suits(&self, seat: Seat, class: &ClassWorkers<'_>) -> bool {
+        let own = self.groups[seat.group].members[seat.member].0;
+        self.fits(seat, class)
+            && class.eligible.as_ref().is_none_or(|workers| {
+                let mut better = workers.iter().filter(|(_, labels)| **labels > workers[&own]);
+                better.all(|(other, _)| self.seat(*other).is_none_or(|it| !self.fits(it, class)))
+            })
+    }
+
+    /// The queue that this worker served last at a priority, or else any worker of its group.
+    pub(super) fn last_turn(&self, seat: Seat, priority: u8) -> Option<Turn> {
+        let own = self.turns.get(&(self.arrival(seat), priority));
+        own.or(self.groups[seat.group].turns.get(&priority)).copied()
+    }
+
+    pub(super) fn count_turn(&mut self, seat: Seat, priority: u8, turn: Turn) {
+        self.turns.insert((self.arrival(seat), priority), turn);
+        self.groups[seat.group].turns.insert(priority, turn);
+    }
+
+    fn arrival(&self, seat: Seat) -> u64 {
+        self.arrivals[&self.groups[seat.group].members[seat.member].0]
+    }
+
     fn serving(&self, queue: &str, kind: &str) -> impl Iterator<Item = usize> {
         (0..self.groups.len()).filter(move |it| self.groups[*it].capabilities.serves(queue, kind))
     }
@@ -223,6 +264,14 @@ impl Group {
 }
 
 impl ClassWorkers<'_> {
+    pub(super) const fn is_large(&self) -> bool {
+        self.needs.slots() > 1
+    }
+
+    pub(super) fn key(&self) -> (ClassId, Part) {
+        (self.ready.class, self.part.clone())
+    }
+
     /// Whether the group of this worker serves the class.
     pub(super) fn is_served_by_group_of(&self, seat: Seat) -> bool {
         self.groups.contains(&seat.group)

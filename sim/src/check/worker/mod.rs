@@ -427,6 +427,7 @@ impl WorkerContract {
                     lease,
                     durable: self.config.durable,
                     app: "".into(),
+                    urls: None,
                 };
                 hold!("S93", *hello == owed, "a worker sends {hello:?} instead of {owed:?}");
                 taken.push(Action::Hello);

@@ -83,6 +83,7 @@ pub(in crate::world) fn hello(number: u64, slots: u32) -> Hello {
         lease: LEASE_TTL_MIN,
         durable: false,
         app: "".into(),
+        urls: None,
     }
 }
 
