@@ -77,7 +77,7 @@ async fn child_that_outlives_the_grace_period_turns_only_a_success_into_a_perman
 async fn grace_period_is_paused_while_output_waits_for_an_attached_reader() {
     let child = Duration::from_secs(1);
     let handlers = Handlers::new().grace(Grace { child, kill: FOREVER }).exec().expect("the first");
-    let argv = ["sh", "-c", "head -c 300000 /dev/zero &"];
+    let argv = ["sh", "-c", "yes | head -c 300000 &"];
     let payload = serde_json::json!({"argv": argv, "attached": true}).to_string();
     let first_run = Assignment { run: RunNumber(1), ..assignment(5, "exec", payload) };
     let mut attempt = TestAttempt::begin(&handlers, first_run);
