@@ -37,8 +37,9 @@ impl ProcessSet {
 
     /// Starts scheduler node `id` on `port`, with `peers` as its `--peer` list.
     fn node(&mut self, name: &str, id: u64, port: u16, peers: &[(u64, u16)]) -> Result<()> {
-        let mut words =
-            ["serve", "--id", &id.to_string(), "--data", name].map(String::from).to_vec();
+        let mut words = ["serve", "--id", &id.to_string(), "--data", name, "--history", "none"]
+            .map(String::from)
+            .to_vec();
         words.extend(["--grpc".to_owned(), at(port), "--http".to_owned(), at(free_port()?)]);
         for (peer, port) in peers {
             words.extend(["--peer".to_owned(), format!("{peer}={}", at(*port))]);

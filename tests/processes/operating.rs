@@ -1,11 +1,11 @@
 //! Tests of everyday operations at awkward moments: on a node that is new or behind, after a lost
 //! reply, and on tasks that depend on each other.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dtask_tests::cluster::Cluster;
-use dtask_tests::process::{dtask, free_port, run_cli, spawn};
+use dtask_tests::process::{dtask, run_cli, spawn};
 use serde_json::{Value, json};
 
 use crate::calendars::fixture::{Dev, Http};
@@ -82,33 +82,6 @@ fn new_cluster_accepts_a_new_feature_as_soon_as_it_has_a_leader() -> Result<()> 
         }
     };
     ensure!(response.status / 100 == 2, "{response:?}");
-    Ok(())
-}
-
-#[test]
-fn node_without_history_says_so_at_its_start_and_in_doctor() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let [grpc, http] = [free_port()?, free_port()?].map(|port| format!("127.0.0.1:{port}"));
-    let (mut serve, log) = (dtask(), folder.path().join("log"));
-    serve
-        .args(["serve", "--grpc", &grpc, "--http", &http, "--data"])
-        .arg(folder.path().join("data"));
-    serve.args(["--id", "1", "--peer", &format!("1={grpc}")]);
-    let mut node = spawn(serve, &log)?;
-    // A command fails at once until the node listens. A submit then waits for a leader.
-    let deadline = Instant::now() + PATIENCE;
-    while Instant::now() < deadline
-        && !std::fs::read_to_string(&log).is_ok_and(|it| it.contains("node started"))
-    {
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    let submitted = run_cli(&grpc, &["submit", "x"]);
-    let doctor = run_cli(&grpc, &["cluster", "doctor"]);
-    node.kill().and_then(|()| node.wait())?;
-    let ((submit_status, text), (status, notes)) = (submitted?, doctor?);
-    ensure!(submit_status == 0, "{text}");
-    ensure!(status == 0 && notes.contains("has no history database"), "{notes}");
-    ensure!(std::fs::read_to_string(log)?.contains("has no history database"));
     Ok(())
 }
 

@@ -140,6 +140,9 @@ fn documented_commands_run_on_the_machine_in_their_prompt() -> Result<()> {
     let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
     let file = machines.here(file.context("a configuration")?);
     std::fs::write(machines.path("one", "etc").join("dtask.toml"), file)?;
+    // The machines share a file system, so one SQLite file can stand for the page's PostgreSQL.
+    let url = format!("sqlite:{}", machines.folder.path().join("history.db").display());
+    std::fs::write(machines.path("one", "etc").join("history.url"), url)?;
     let begun = Instant::now();
     let mut typed = 0;
     for line in page.lines().map(str::trim_start) {

@@ -104,6 +104,11 @@ impl Cluster {
         self.history = url;
     }
 
+    /// An empty URL leaves the option out.
+    fn history_option(&self) -> Vec<&str> {
+        if self.history.is_empty() { Vec::new() } else { vec!["--history", &self.history] }
+    }
+
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
@@ -179,7 +184,7 @@ impl Cluster {
             .args(["serve", "--grpc", &self.address(id), "--http", &http, "--join", others])
             .arg("--data")
             .arg(self.data(id))
-            .args(["--history", &self.history])
+            .args(self.history_option())
             .args(&node.place.args)
             .envs(node.place.environment.iter().cloned());
         self.run(id, command)
@@ -207,7 +212,7 @@ impl Cluster {
             .args(["--http", &format!("{}:{}", place.host, node.http)])
             .arg("--data")
             .arg(self.data(of))
-            .args(["--history", &self.history])
+            .args(self.history_option())
             .args(&place.args)
             .envs(place.environment.iter().cloned());
         if place.namespace.is_some() {

@@ -46,6 +46,8 @@ pub struct ClusterView {
     pub digest: u128,
     /// The epoch of the history database that the log names, or zero if it names none yet (P9.2).
     pub history_epoch: u64,
+    /// This node runs with `--history none`, but no majority of the voters does.
+    pub lacks_history: bool,
     /// The number of changes that the history database does not have yet.
     pub history_lag: u64,
     /// A lower bound on the age of the history backlog, as this node has observed it.

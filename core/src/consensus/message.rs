@@ -41,6 +41,8 @@ pub struct Vitals {
     pub sync: Duration,
     /// The sender's gRPC address, so that any recipient can reply (P13.6).
     pub grpc: Box<str>,
+    /// The epoch of the sender's history database (P9.2). Release 0.4.0 sends none.
+    pub history: Option<u64>,
 }
 
 /// The digest of a node's state at an index where all nodes record one (P5.3).

@@ -53,3 +53,14 @@ pub struct Recovered {
     /// Entries after the snapshot, without gaps.
     pub entries: Vec<LogEntry>,
 }
+
+impl Recovered {
+    /// The membership after the last entry, which need not be committed.
+    pub fn members(&self) -> super::Membership {
+        let founded =
+            self.formed.as_ref().map(|(_, founders)| SnapshotMeta::from_founders(founders));
+        let mut meta = self.meta.clone().or(founded).unwrap_or_default();
+        self.entries.iter().for_each(|entry| meta.advance(entry));
+        meta.members
+    }
+}

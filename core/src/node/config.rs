@@ -52,6 +52,11 @@ pub struct NodeConfig {
     /// How many finished tasks and runs stay in memory when there is no history database (P9.5).
     pub finished_kept: u64,
     pub history_pacing: HistoryPacing,
+    /// Finds the URL of an `http` task. The default finds none, so any worker gets the task.
+    pub read_destination: fn(&[u8]) -> Option<alloc::string::String>,
+    /// The node was started without `--history`, and uses a file in its data directory. That file
+    /// never replaces another database, and no node may join, because it could not read the file.
+    pub has_default_history: bool,
 }
 
 /// The `host:port` addresses on which clients and peers reach a node.
@@ -95,6 +100,8 @@ impl NodeConfig {
             finished_ids_max: limits::DEDUP_IDS_MAX as u64,
             finished_kept: limits::FINISHED_KEPT,
             history_pacing: HistoryPacing::DEFAULT,
+            read_destination: |_| None,
+            has_default_history: false,
         }
     }
 }

@@ -46,6 +46,10 @@ impl Fitness {
         &self.vitals
     }
 
+    pub(super) const fn set_own_history(&mut self, epoch: u64) {
+        self.vitals.set_own_history(epoch);
+    }
+
     pub(super) const fn syncs(&self) -> &SyncLatency {
         &self.syncs
     }
@@ -119,9 +123,19 @@ impl Fitness {
         true
     }
 
-    pub(super) fn take_vitals(&mut self, now: Now, envelope: &mut Envelope, consensus: &Consensus) {
+    pub(super) fn take_vitals(
+        &mut self,
+        now: Now,
+        envelope: &mut Envelope,
+        consensus: &mut Consensus,
+    ) {
         if let Some(vitals) = envelope.vitals.take() {
             let hears = consensus.is_from_member(envelope);
+            // If the envelope has Raft messages, its sender may already lead again.
+            let is_empty = matches!(&envelope.body, EnvelopeBody::Raft(it) if it.is_empty());
+            if hears && is_empty && self.vitals.shows_restart(envelope.from.0, &vitals) {
+                consensus.restarted(now, envelope.from.0);
+            }
             // P13.4: a node may not know that it was removed, so its address is kept to tell it.
             if hears || consensus.was_removed(envelope.from, envelope.cluster) {
                 self.vitals.record(now, envelope.from.0, &vitals);

@@ -19,6 +19,7 @@ impl Node {
                 leader.watch_troubles(self.fitness.corrected(now), &self.state, &self.failures);
             }
         }
+        self.decide_history();
         self.check_digests(now, out);
         self.fitness.assess(now, &mut self.consensus, out);
     }

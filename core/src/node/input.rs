@@ -7,6 +7,9 @@ use crate::consensus::Envelope;
 use crate::frame::WorkerFrame;
 use crate::id::{ClusterId, NodeId, SessionId, Ticket};
 
+/// The epoch of a history database that a node has not read yet, or that no leader has set up.
+pub const EPOCH_UNKNOWN: u64 = u64::MAX;
+
 /// An event that the host feeds to a node. It is plain data, so a run can be replayed (P1.1).
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
@@ -88,6 +91,12 @@ pub enum Input {
     /// The history database belongs to the cluster `owner`.
     HistoryForeign {
         owner: ClusterId,
+        epoch: u64,
+    },
+    /// The epoch of the database that this node is configured with, which it reports to its peers
+    /// (P9.2): zero with `--history none`, or [`EPOCH_UNKNOWN`]. The host sends it at the start and
+    /// after each change, also on a follower.
+    HistorySeen {
         epoch: u64,
     },
     /// A reader waits for the history database to have this change, so the leader must not delay it

@@ -132,6 +132,14 @@ impl Node {
             {
                 ("grpc", format!("the address is longer than {ADDRESS_BYTES_MAX} bytes"))
             }
+            MembershipRequest::Join { .. } if self.config.has_default_history => (
+                "history",
+                format!(
+                    "node {} runs without --history, so its history is in a file that other nodes \
+                     do not read; restart it with the --history that all nodes will use",
+                    self.config.id
+                ),
+            ),
             MembershipRequest::Remove { node: NodeId(0) } => ("id", "a node id is required".into()),
             MembershipRequest::Remove { node } if *node > self.consensus.members().highest => (
                 "id",

@@ -11,6 +11,7 @@ mod digests;
 mod disk;
 mod fitness;
 mod health;
+mod history_votes;
 mod input;
 mod lag;
 mod members;
@@ -54,7 +55,7 @@ use crate::time::Now;
 
 pub use backup::Backup;
 pub use config::{Addresses, NodeConfig};
-pub use input::Input;
+pub use input::{EPOCH_UNKNOWN, Input};
 pub use start::index_key;
 
 /// A scheduler node, as a sans-IO state machine that turns each [`Input`] into [`Effect`]s.
@@ -117,7 +118,7 @@ impl Machine for Node {
                 self.consensus.persisted(now, n);
             }
             Input::Peer(mut envelope) => {
-                self.fitness.take_vitals(now, &mut envelope, &self.consensus);
+                self.fitness.take_vitals(now, &mut envelope, &mut self.consensus);
                 self.consensus.step_peer(now, *envelope);
             }
             Input::PeerUnreachable { to } => self.consensus.unreachable(to),
@@ -170,6 +171,7 @@ impl Machine for Node {
                     leader.history.on_foreign(owner, epoch, &self.state);
                 }
             }
+            Input::HistorySeen { epoch } => self.fitness.set_own_history(epoch),
             Input::HistoryWanted { change } => match &mut self.leader {
                 Some(leader) => leader.history.on_wanted(change),
                 None => self.announcer.want_history(change, &self.state),

@@ -235,6 +235,7 @@ impl Node {
             applied_index: self.state.applied_index(),
             digest: self.state.digest(),
             history_epoch: self.state.history_epoch(),
+            lacks_history: self.lacks_history(),
             history_lag: lag,
             history_age_ms: self.lag.history_age(self.now.mono).as_millis() as u64,
             history_trouble: trouble.unwrap_or_default().into(),

@@ -1,4 +1,5 @@
-//! The health data sent with Raft messages: clock, fsync latency, digests and address.
+//! The health data sent with Raft messages: clock, fsync latency, digests, address and history
+//! database.
 //!
 //! Clock offsets are measured as in NTP. The peer echoes each message's sequence number, and the
 //! round-trip time bounds the error. A delayed message gives no sample instead of a wrong one.
@@ -27,6 +28,8 @@ const ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 /// How many send times are kept per peer: enough for a round trip plus the peer's own interval.
 const SENT_KEPT: usize = 8;
+/// The bits of a sequence number above these count the sender's starts.
+const SEQUENCE_BITS: u32 = 32;
 
 /// The latest vitals from each peer, and the schedule for sending this node's own.
 #[derive(Debug)]
@@ -38,6 +41,8 @@ pub(super) struct PeerVitals {
     due_peers: Vec<NodeId>,
     voters: Vec<NodeId>,
     peers: BTreeMap<NodeId, PeerSamples>,
+    /// The epoch of this node's history database, once the host has reported it.
+    history: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -48,11 +53,15 @@ struct PeerSamples {
     heard: Option<(u64, Instant)>,
     /// The send time of the newest message that the peer has echoed.
     echoed: Option<Instant>,
+    /// How often the peer's process has started, by its newest message.
+    starts: Option<u64>,
     /// The peer's estimated wall clock at a local instant.
     clock: Option<(Timestamp, Instant)>,
     /// The peer's slowest recent fsync, and when that report arrived.
     sync: Option<(Duration, Instant)>,
     grpc: Box<str>,
+    /// The epoch of the peer's history database.
+    history: Option<u64>,
 }
 
 impl PeerSamples {
@@ -76,12 +85,13 @@ impl PeerVitals {
     /// `life` counts the node's starts, so that sequence numbers keep rising across restarts.
     pub(super) const fn new(life: u64) -> Self {
         Self {
-            sequence: life << 32,
+            sequence: life << SEQUENCE_BITS,
             due: Instant::from_micros(0),
             began: None,
             due_peers: Vec::new(),
             voters: Vec::new(),
             peers: BTreeMap::new(),
+            history: None,
         }
     }
 
@@ -126,11 +136,18 @@ impl PeerVitals {
         }
         let echo = peer.heard.map(|(mark, at)| (mark, now.mono.since(at)));
         let LocalVitals { checkpoints, sync, grpc } = rest;
-        Some(Vitals { wall: now.wall, seq: self.sequence, echo, checkpoints, sync, grpc })
+        let (seq, history) = (self.sequence, self.history);
+        Some(Vitals { wall: now.wall, seq, echo, checkpoints, sync, grpc, history })
     }
 
     pub(super) fn next_due_peer(&self) -> Option<NodeId> {
         self.due_peers.first().copied()
+    }
+
+    /// Whether `vitals` are the first from a new process of a known peer.
+    pub(super) fn shows_restart(&self, from: NodeId, vitals: &Vitals) -> bool {
+        let starts = self.peers.get(&from).and_then(|peer| peer.starts);
+        starts.is_some_and(|starts| starts < vitals.seq >> SEQUENCE_BITS)
     }
 
     pub(super) fn record(&mut self, now: Now, from: NodeId, vitals: &Vitals) {
@@ -138,6 +155,7 @@ impl PeerVitals {
             return;
         }
         let peer = self.peers.entry(from).or_default();
+        peer.starts = peer.starts.max(Some(vitals.seq >> SEQUENCE_BITS));
         // Duplicate and late messages are ignored. Lower numbers count again after a silence,
         // because a copy of the peer's disk may have run elsewhere in between.
         let is_newer = |(mark, at)| mark < vitals.seq || now.mono.since(at) > ALIVE_TIMEOUT;
@@ -145,6 +163,7 @@ impl PeerVitals {
             peer.heard = Some((vitals.seq, now.mono));
             peer.sync = Some((vitals.sync, now.mono));
             peer.grpc.clone_from(&vitals.grpc);
+            peer.history = vitals.history;
         }
         let Some((mark, age)) = vitals.echo else { return };
         let Some(&(_, sent)) = peer.sent.iter().find(|(asked, _)| *asked == mark) else { return };
@@ -193,6 +212,19 @@ impl PeerVitals {
     pub(super) fn recent_addresses(&self, now: Now) -> impl Iterator<Item = (NodeId, &str)> {
         let heard = self.peers.iter().filter(move |(_, peer)| peer.is_heard(now));
         heard.map(|(id, peer)| (*id, &*peer.grpc))
+    }
+
+    pub(super) const fn set_own_history(&mut self, epoch: u64) {
+        self.history = Some(epoch);
+    }
+
+    pub(super) const fn own_history(&self) -> Option<u64> {
+        self.history
+    }
+
+    /// The epoch of the history database that a peer has last reported.
+    pub(super) fn history_of(&self, peer: NodeId) -> Option<u64> {
+        self.peers.get(&peer)?.history
     }
 
     /// A peer's slowest recent fsync, if its report is fresh.

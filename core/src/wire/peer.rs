@@ -112,7 +112,7 @@ pub fn decode_envelope(message: pb::PeerEnvelope) -> Result<Envelope, EnvelopeEr
 }
 
 fn encode_vitals(vitals: Vitals) -> pb::PeerVitals {
-    let Vitals { wall, seq, echo, checkpoints, sync, grpc } = vitals;
+    let Vitals { wall, seq, echo, checkpoints, sync, grpc, history } = vitals;
     pb::PeerVitals {
         wall: wall.as_micros(),
         mark: seq,
@@ -120,11 +120,12 @@ fn encode_vitals(vitals: Vitals) -> pb::PeerVitals {
         marks: checkpoints.into_iter().map(encode_mark).collect(),
         sync_micros: micros(sync),
         grpc: grpc.into(),
+        history_epoch: history,
     }
 }
 
 fn decode_vitals(vitals: pb::PeerVitals) -> Vitals {
-    let pb::PeerVitals { wall, mark: seq, echo, marks, sync_micros, grpc } = vitals;
+    let pb::PeerVitals { wall, mark: seq, echo, marks, sync_micros, grpc, history_epoch } = vitals;
     Vitals {
         wall: Timestamp::from_micros(wall),
         seq,
@@ -132,6 +133,7 @@ fn decode_vitals(vitals: pb::PeerVitals) -> Vitals {
         checkpoints: marks.into_iter().map(decode_mark).collect(),
         sync: Duration::from_micros(sync_micros),
         grpc: grpc.into(),
+        history: history_epoch,
     }
 }
 
@@ -258,6 +260,7 @@ mod tests {
                 }],
                 sync: Duration::from_micros(13),
                 grpc: "a:7100".into(),
+                history: Some(0),
             })),
         };
         let bytes = encode_envelope(envelope.clone()).encode_to_vec();

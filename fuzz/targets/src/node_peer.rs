@@ -165,7 +165,8 @@ impl PeerHarness {
         let seq = Self::number(u, 5)?;
         let echo = if bool::arbitrary(u)? { Some((Self::number(u, 5)?, long(u)?)) } else { None };
         let wall = Timestamp::from_micros(wall);
-        Ok(Vitals { wall, seq, echo, checkpoints, sync: long(u)?, grpc: "".into() })
+        let history = Some(seq % 3);
+        Ok(Vitals { wall, seq, echo, checkpoints, sync: long(u)?, grpc: "".into(), history })
     }
 
     fn message(&mut self, u: &mut Unstructured<'_>) -> Result<RaftMessage> {

@@ -35,7 +35,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     key = ("--cluster-key", "cluster.key")
     line = [BINARY, "serve", "--id", "1", "--data", "data", "--grpc", address, "--http", http, "--peer", f"1={address}"]
     with (folder / "log").open("wb") as log:
-        node = subprocess.Popen([*line, *key], cwd=folder, stdout=log, stderr=log)
+        node = subprocess.Popen([*line, *key, "--history", "none"], cwd=folder, stdout=log, stderr=log)
     for role in ("submit", "read"):
         run("token", "create", role, "--role", role, *key, "--server", address, "--out", f"{role}.access")
     run("token", "create", "w", "--role", "worker", "--type", "mirror", *key, "--server", address, "--out", "w.access")

@@ -494,7 +494,7 @@ def test_restored_row_is_told_from_one_that_reuses_an_id(pg: str) -> None:
 
 
 def test_failing_resends_do_not_renew_a_row_that_history_cannot_settle(url: str, tmp_path: Path) -> None:
-    with closing(Cluster(tmp_path, 1)) as cluster, closing(Shop(url, cluster.address)) as shop:
+    with closing(Cluster(tmp_path, 1, "--history", "none")) as cluster, closing(Shop(url, cluster.address)) as shop:
         old, recent = shop.add(), shop.add()
         with opened(partial(connect, url)) as table:
             table.claim(table.due(0), 0)
@@ -535,7 +535,7 @@ def test_rows_survive_an_unreachable_cluster(pg_shop: Shop, dtask_scheduler: Sch
 
 def test_secured_cluster_without_history(pg: str, tmp_path: Path) -> None:
     subprocess.run([BINARY, "cluster", "key", "key"], cwd=tmp_path, check=True)
-    with closing(Cluster(tmp_path, 1, "--cluster-key", "key")) as cluster:
+    with closing(Cluster(tmp_path, 1, "--cluster-key", "key", "--history", "none")) as cluster:
         admin = partial(cli, cluster.address, cwd=tmp_path)
         for name, *scope in (("submit", "--type", "allowed"), ("worker",)):
             admin("token", "create", name, "--role", name, *scope, "--out", name, "--cluster-key", "key")

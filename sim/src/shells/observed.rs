@@ -80,6 +80,7 @@ const fn name(input: &Input) -> &'static str {
         Input::HistoryReady { .. } => "history ready",
         Input::HistoryStored { .. } => "history stored",
         Input::HistoryFailed { .. } | Input::HistoryForeign { .. } => "history failed",
+        Input::HistorySeen { .. } => "history seen",
         Input::HistoryWanted { .. } => "history wanted",
         Input::Shutdown => "is to stop",
     }

@@ -65,7 +65,6 @@ pub async fn run_scheduler(cluster: Arc<SimCluster>, place: usize) {
             durable: opened.durable,
             history,
             read: Some(Arc::new(SimReader(cluster.database.clone()))),
-            history_unspecified: false,
             handle,
             inbox,
             authenticator,

@@ -7,7 +7,7 @@ use dtask_core::effect::Effect;
 use dtask_core::id::ClusterId;
 use dtask_core::leader::HistoryPacing;
 use dtask_core::limits::OUTBOX_BYTES_MAX;
-use dtask_core::node::Input;
+use dtask_core::node::{EPOCH_UNKNOWN, Input};
 use dtask_core::rng::Rng;
 use dtask_core::state::outbox::HistoryBatch;
 
@@ -77,6 +77,16 @@ impl HistoryFaults {
 impl World {
     /// The epoch of the first database. Each replacement gets the next one.
     const EPOCH: u64 = 77;
+
+    /// Tells a node the epoch of the database, if that has changed. The real host polls for it.
+    pub(super) fn history_observe(&mut self, who: usize) {
+        let epoch = self.history.claim().map_or(EPOCH_UNKNOWN, |(_, epoch)| epoch);
+        let host = &mut self.nodes[who];
+        let seen = (epoch, ProcessRef { who, incarnation: host.incarnation });
+        if host.history.seen.replace(seen) != Some(seen) {
+            self.node_feed(who, Input::HistorySeen { epoch });
+        }
+    }
 
     /// Schedules a try to connect after `wait`.
     pub(super) fn history_reopen(&mut self, who: usize, wait: u64) {

@@ -113,6 +113,8 @@ pub struct HistoryClient {
     /// When the latest transaction ends. The next one starts after it.
     pub busy_until: u64,
     pub checker: DelayChecker,
+    /// The epoch that the host has last reported to its node, and that process.
+    pub seen: Option<(u64, ProcessRef)>,
 }
 
 impl NodeHost {
@@ -353,6 +355,7 @@ impl World {
 
     /// Ends a node's iteration and performs its effects.
     pub(super) fn node_turn(&mut self, who: usize) {
+        self.history_observe(who);
         let at = self.at;
         let host = &mut self.nodes[who];
         host.turn_at = None;

@@ -18,7 +18,7 @@ pub(super) enum CursorFit {
     Continues,
     /// The database lacks changes that have left memory.
     Behind,
-    /// The database is empty and replaces the one that the log names.
+    /// The database is empty and can replace the one that the log names.
     Replaces,
     /// The database has changes that this node has not applied.
     Ahead,
@@ -28,9 +28,9 @@ pub(super) enum CursorFit {
 
 impl CursorFit {
     /// P9.2: the log names its database, and no other gets any rows. A deposed or misconfigured
-    /// leader therefore cannot divert history. An empty database replaces the named one. A
-    /// different non-empty one is refused, or nodes with different `--history` values would split
-    /// history between databases at each change of leader.
+    /// leader therefore cannot divert history. An empty database can replace the named one, if a
+    /// majority uses it. A different non-empty one is refused, or nodes with different `--history`
+    /// values would split history between databases at each change of leader.
     pub(in crate::leader) const fn of(cursor: HistoryCursor, state: &State) -> Self {
         let HistoryCursor { epoch, through } = cursor;
         let known = state.history_epoch();
@@ -54,6 +54,7 @@ impl CursorFit {
     pub(super) fn warning(&self, cursor: HistoryCursor, state: &State) -> Option<String> {
         match self {
             Self::Continues | Self::OtherDatabase => None,
+            Self::Behind if state.history_epoch() == 0 => Some(replaced_warning(state)),
             Self::Behind => Some(behind_warning(cursor.through, state)),
             Self::Replaces => Some(replaced_warning(state)),
             Self::Ahead => Some(ahead_warning(cursor.through, state)),
@@ -81,9 +82,8 @@ fn behind_warning(through: u64, state: &State) -> String {
 
 fn replaced_warning(state: &State) -> String {
     alloc::format!(
-        "switching to a new, empty history database; changes up to {} are no longer in memory and \
-         are recorded in dtask_gaps, and all current tasks are rewritten. If the previous \
-         database still exists, check that this node has the same --history as the others",
+        "the history database is new and empty; once the cluster has accepted it, changes up to {} \
+         are recorded as missing in dtask_gaps, and all current tasks are rewritten",
         state.stored()
     )
 }

@@ -47,7 +47,7 @@ const COUNTED_MAX: usize = 8 * limits::HISTORY_BATCH_CHANGES_MAX;
 /// The delay before reopening the database after a failed transaction.
 const REOPEN_AFTER: Duration = Duration::from_secs(1);
 /// The interval for rechecking a refused database, which an operator may have replaced.
-const RECHECK_AFTER: Duration = Duration::from_secs(5);
+pub(super) const RECHECK_AFTER: Duration = Duration::from_secs(5);
 /// The database is opened again if the host is silent for this long, because effects and inputs can
 /// be lost. Only a migration can take longer, and a repeated open is harmless then.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
@@ -145,7 +145,7 @@ impl Projection {
         projection
     }
 
-    fn request_open(&mut self, now: Instant, out: &mut Outbox<Effect>) {
+    pub(super) fn request_open(&mut self, now: Instant, out: &mut Outbox<Effect>) {
         out.push(Effect::OpenHistory { cluster: self.cluster });
         self.phase = ProjectionPhase::Closed { reopen_at: now + SILENCE_MAX };
     }

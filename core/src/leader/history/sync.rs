@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::fit::HistoryCursor;
-use super::projection::{CursorAction, Projection};
+use super::projection::{CursorAction, Projection, RECHECK_AFTER};
 use crate::effect::{Effect, HistoryMisfit, LogEvent, Topic};
 use crate::id::ClusterId;
 use crate::leader::LeaderConfig;
@@ -27,6 +27,12 @@ const STORED_STEP: u64 = limits::ROWS_PER_COMMAND_MAX as u64;
 pub(crate) struct HistorySync {
     /// `None` until the leader is awake.
     projection: Option<Projection>,
+    /// An open database that the log does not name, or none at all. It waits for a majority.
+    candidate: Option<HistoryCursor>,
+    /// When the candidate is opened again, because an operator may have restored its contents.
+    recheck_at: Option<Instant>,
+    /// Why the candidate is not used yet.
+    objection: &'static str,
     /// Database positions, as epoch and change number, that the next plan proposes.
     stored: Vec<(u64, u64)>,
     /// The last change that was proposed as stored or dropped.
@@ -56,7 +62,23 @@ impl HistorySync {
         out: &mut Outbox<Effect>,
     ) -> Option<Unconfirmed> {
         let action = self.projection.as_mut()?.on_ready(now, cursor, state, out);
-        self.follow_up(action)
+        let is_new =
+            action == CursorAction::Propose(cursor) && cursor.epoch != state.history_epoch();
+        self.candidate = (is_new || cursor.epoch == 0).then_some(cursor);
+        self.recheck_at = is_new.then(|| now + RECHECK_AFTER);
+        if is_new { None } else { self.follow_up(action) }
+    }
+
+    /// The epoch of the database that waits for [`Self::decide`].
+    pub(crate) fn candidate_epoch(&self) -> Option<u64> {
+        self.candidate.map(|cursor| cursor.epoch)
+    }
+
+    /// Starts to use the candidate, or records why it still waits (P9.2).
+    pub(crate) fn decide(&mut self, verdict: Result<(), &'static str>) {
+        self.objection = verdict.err().unwrap_or_default();
+        let accepted = self.candidate.take_if(|_| verdict.is_ok()).filter(|it| it.epoch != 0);
+        self.stored.extend(accepted.map(|cursor| (cursor.epoch, cursor.through)));
     }
 
     pub(crate) fn on_stored(
@@ -101,6 +123,7 @@ impl HistorySync {
     }
 
     pub(crate) fn on_failed(&mut self, now: Instant, why: Box<str>) {
+        self.candidate.take_if(|cursor| cursor.epoch != 0);
         if let Some(projection) = &mut self.projection {
             projection.on_failed(now, why);
         }
@@ -121,6 +144,11 @@ impl HistorySync {
 
     /// Why history is not being written, if a reason is known.
     pub(crate) fn trouble(&self) -> Option<&str> {
+        self.candidate.map(|_| self.objection).or_else(|| self.error())
+    }
+
+    /// Why the database has failed or was refused. Waiting briefly for a majority is normal.
+    pub(in crate::leader) fn error(&self) -> Option<&str> {
         self.projection.as_ref()?.trouble()
     }
 
@@ -129,9 +157,9 @@ impl HistorySync {
         self.dropping
     }
 
-    /// Whether the node runs with `--history none`.
+    /// Whether the cluster runs with `--history none`.
     pub(in crate::leader) fn is_disabled(&self) -> bool {
-        self.projection.as_ref().is_some_and(Projection::is_disabled)
+        self.candidate.is_none() && self.projection.as_ref().is_some_and(Projection::is_disabled)
     }
 
     pub(in crate::leader) fn next_deadline(&self) -> Option<Instant> {
@@ -145,6 +173,9 @@ impl HistorySync {
         out: &mut Outbox<Effect>,
     ) {
         if let Some(projection) = &mut self.projection {
+            if self.recheck_at.take_if(|at| *at <= now).is_some() && self.candidate.is_some() {
+                projection.request_open(now, out);
+            }
             projection.poll(now, state, out);
         }
     }
@@ -211,7 +242,8 @@ impl HistorySync {
         // The metrics count a change from its record, so the record must stay until then.
         let Some(counted) = self.projection.as_ref().and_then(Projection::counted) else { return };
         // One step at a time, because its effect is known only after it is applied.
-        if self.stored_through > state.stored() || counted <= state.stored() {
+        if !self.is_disabled() || self.stored_through > state.stored() || counted <= state.stored()
+        {
             return;
         }
         let (kept, finished) = (terms.finished_kept, state.finished_in_memory());

@@ -96,7 +96,7 @@ fn has_history_fault(history: &HistorySync, view: &ClusterView, delay: Duration)
     if history.is_disabled() {
         return Some(false);
     }
-    if history.trouble().is_some() || is_history_late(view.history_age_ms, view.history_full) {
+    if history.error().is_some() || is_history_late(view.history_age_ms, view.history_full) {
         return Some(true);
     }
     (Duration::from_millis(view.history_age_ms) < delay / 2).then_some(false)

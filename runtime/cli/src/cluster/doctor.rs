@@ -55,11 +55,6 @@ pub(super) fn problems(cluster: &v1::Cluster) -> Vec<ClusterProblem> {
 pub(super) fn setup_warnings(settings: Option<&v1::Settings>, has_history: bool) -> Vec<String> {
     let warnings = [
         (
-            !has_history,
-            "the node has no history database, so finished tasks and their logs are soon forgotten",
-            "start it with --history",
-        ),
-        (
             has_history && settings.is_some_and(|it| it.retain.is_none()),
             "the cluster has no default retention, so its history grows without limit",
             "run `dtask cluster settings --retain 30d`",

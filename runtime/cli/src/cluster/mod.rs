@@ -266,9 +266,10 @@ fn join_instructions(cluster: &v1::Cluster) -> String {
     let key = if cluster.closed { " \\\n    --cluster-key cluster.key" } else { "" };
     format!(
         "Run this command on the new machine:\n\n  \
-         dtask serve --data DIR --grpc HOST:7100 --http HOST:7180{key} \\\n    --join {}\n\n\
+         dtask serve --data DIR --grpc HOST:7100 --http HOST:7180{key} \\\n    --join {} \
+         --history URL\n\n\
          DIR is an empty directory, and HOST is an address that the other nodes can reach.\n\
-         Also pass the same --history as on the other nodes.\n{}\
+         URL is the --history of the other nodes. Restart a single node that has none with it.\n{}\
          The node joins as a learner, and becomes a voter once it has caught up and a seat is \
          free.\nCurrently, {}.",
         join.join(","),

@@ -145,7 +145,8 @@ pub(crate) struct ServeArgs {
     )]
     io_threads: Option<u8>,
     /// Database that stores finished tasks, runs and attempts: `sqlite:PATH`,
-    /// `postgres://USER@HOST:PORT/DATABASE` or `none` (default: no database)
+    /// `postgres://USER@HOST:PORT/DATABASE` or `none`. Required for a cluster of several nodes
+    /// (default: SQLite, in `history.db` in the data directory)
     #[arg(
         long,
         env = "DTASK_HISTORY",

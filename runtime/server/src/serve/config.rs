@@ -25,14 +25,28 @@ pub const DEFAULT_HTTP_PORT: u16 = 7180;
 /// The value of `--history`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistoryChoice {
-    /// The option was not given. This acts like `None`, but is reported as a trouble if the cluster
-    /// has a database.
+    /// The option was not given. A single node then uses SQLite in its data directory.
     Unspecified,
     Sqlite(PathBuf),
     #[cfg(not(madsim))]
     Postgres(dtask_history::PostgresUrl),
     /// No database. Finished tasks can be read only while they are in memory.
     None,
+}
+
+impl HistoryChoice {
+    /// Refuses the default for a cluster of several nodes, which would each have their own file.
+    pub(super) fn check_members(&self, nodes: usize) -> Result<(), ServeError> {
+        if *self != Self::Unspecified || nodes <= 1 {
+            return Ok(());
+        }
+        Err(ServeError::History(
+            "required for a cluster of several nodes; give every node the same \
+             postgres://USER@HOST:PORT/DATABASE, or sqlite:PATH if all run on one machine, or \
+             `none` to keep only the latest finished tasks"
+                .to_owned(),
+        ))
+    }
 }
 
 #[derive(Debug)]
@@ -157,6 +171,7 @@ impl ServeConfig {
         let allow_remote = self.insecure || self.credentials.is_some();
         self.grpc.check("--grpc", allow_remote)?;
         self.http.check("--http", allow_remote)?;
+        self.history.check_members(self.peers.len().max(1 + self.join.len()))?;
         self.check_history()
     }
 
@@ -338,6 +353,18 @@ mod tests {
         assert!(config.check().is_ok());
         config.http_names.push("https://dtask.example.com".to_owned());
         refused(&config, &["--http-name", "https://dtask.example.com", "omit the scheme"]);
+    }
+
+    #[test]
+    fn only_a_single_node_may_omit_history() {
+        let single = || ServeConfig { history: HistoryChoice::Unspecified, ..config() };
+        assert!(single().check().is_ok());
+        refused(&ServeConfig { join: vec!["a:1".to_owned()], ..single() }, &["--history", "none"]);
+        let mut founder = single();
+        founder.peers.push((NodeId(2), "a:1".to_owned()));
+        refused(&founder, &["--history", "none"]);
+        founder.history = HistoryChoice::None;
+        assert!(founder.check().is_ok());
     }
 
     #[test]

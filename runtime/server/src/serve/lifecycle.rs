@@ -42,8 +42,6 @@ pub struct NodeParts<M, C, D, H> {
     pub history: H,
     /// The history reader, or `None` if there is no database.
     pub read: Option<Arc<dyn HistoryRead>>,
-    /// `--history` was not given, which may be a mistake.
-    pub history_unspecified: bool,
     /// The sending end of `inbox`.
     pub handle: NodeHandle,
     pub inbox: Inbox,
@@ -88,7 +86,9 @@ where
     let http = io.spawn_essential(serve_http(parts.http, router, threads.clone()));
     let grpc = io.spawn_essential(port::serve(parts.grpc, service(), service(), threads.clone()));
     #[cfg(not(madsim))]
-    io.spawn(super::monitor::watch(handle.clone(), status.clone(), parts.history_unspecified));
+    io.spawn(super::monitor::watch(handle.clone(), status.clone()));
+    #[cfg(not(madsim))]
+    io.spawn(super::history::report_epoch(handle.clone(), read.clone()));
     let ended = batched(event_loop::run(HostParts {
         node: machine,
         clock,

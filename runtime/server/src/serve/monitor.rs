@@ -15,19 +15,22 @@ use crate::host::status::NodeStatus;
 
 /// A member is lagging if it lacks entries that were committed this many checks ago.
 const LAG_CHECKS: usize = 30;
+/// The checks after a start within which a node has heard of its peers' history databases.
+const HISTORY_CHECKS: u32 = 5;
 
 /// Runs the checks until the node stops.
-pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>, history_unsaid: bool) {
+pub(super) async fn watch(node: NodeHandle, status: Arc<NodeStatus>) {
     // A provider that hangs must not delay the other checks. Dropping the set stops its task.
     let mut providers = tokio::task::JoinSet::new();
     providers.spawn(watch_providers(status.clone()));
-    let mut commits = VecDeque::new();
+    let (mut commits, mut without_history) = (VecDeque::new(), 0);
     while let Ok(Reply::Cluster(cluster)) = node.request(Request::Cluster).await {
         let certificates = status.authenticator().tls().into_iter().flat_map(|tls| tls.troubles());
-        let history = lost_history(&cluster).filter(|_| history_unsaid);
         let others =
             lagging_members(&cluster, &mut commits).into_iter().chain(reached_limits(&cluster));
         let others = others.chain(forgotten_ids(&cluster));
+        without_history = if cluster.lacks_history { without_history + 1 } else { 0 };
+        let history = (without_history > HISTORY_CHECKS).then(|| missing_history(&cluster));
         let unusable = status.authenticator().sso.get().map(Sso::troubles).unwrap_or_default();
         let memory = memory::shortage().map(|it| it.to_string());
         for trouble in certificates.chain(history).chain(others).chain(memory).chain(unusable) {
@@ -43,17 +46,12 @@ async fn watch_providers(status: Arc<NodeStatus>) {
     }
 }
 
-/// Warns if this node has no history database but the cluster does. Changes made while it leads
-/// would be stored nowhere, and no restore could recover them.
-fn lost_history(cluster: &ClusterView) -> Option<String> {
-    (cluster.history_epoch != 0).then(|| {
-        format!(
-            "node {} was started without --history, but the cluster has a history database, so no \
-             history is written while this node is the leader; restart it with that database, or \
-             with --history none",
-            cluster.node
-        )
-    })
+fn missing_history(cluster: &ClusterView) -> String {
+    format!(
+        "node {} runs with --history none, but no majority of the voters does, so it cannot read \
+         finished tasks; give all nodes the same --history",
+        cluster.node
+    )
 }
 
 /// Warns of limits that reject new tasks, because skipped fire times could go unnoticed.

@@ -150,6 +150,7 @@ fn start_with(
 ) -> Result<RunningNode, ServeError> {
     config.check()?;
     let opened = open(&config, log, handle.clone())?;
+    config.history.check_members(opened.recovered.members().nodes.len())?;
     let id = opened.recovered.node;
     let sso = config.read_sso()?;
     config.http_names.extend(sso.iter().flat_map(|it| &it.url).map(|url| url.authority().into()));
@@ -164,7 +165,7 @@ fn start_with(
     if authenticator.tls().is_none() && !config.insecure {
         authenticator.allowed_users.get_or_init(|| AllowedUsers::new(allowed_users, grpc));
     }
-    let history = history::choose(&config.history, handle.clone())?;
+    let history = history::choose(&config.history, &config.data, handle.clone())?;
     let (stop, stopping) = watch::channel(false);
     let (alive, life) = watch::channel(());
     let own_grpc = Some(reached_at).filter(|address| !address.ends_with(":0"));
@@ -185,7 +186,7 @@ fn start_with(
         handle,
         inbox,
         history,
-        history_unsaid: matches!(config.history, HistoryChoice::Unspecified),
+        has_default_history: matches!(config.history, HistoryChoice::Unspecified),
         grpc: Socket { listener: grpc_socket, admin, limiter: limiter.clone() },
         http: Socket { listener: http_socket, admin: None, limiter },
         names,
@@ -242,7 +243,7 @@ struct ThreadParts {
     handle: NodeHandle,
     inbox: Inbox,
     history: history::HistoryPorts,
-    history_unsaid: bool,
+    has_default_history: bool,
     grpc: Socket,
     http: Socket,
     names: AllowedHosts,
@@ -289,7 +290,6 @@ async fn drive<M: Machine<Input = Input, Effect = Effect>>(
             durable: opened.durable,
             history: history.write,
             read: history.read,
-            history_unspecified: parts.history_unsaid,
             handle,
             inbox,
             grpc: parts.grpc,
@@ -309,9 +309,11 @@ fn node_config(parts: &ThreadParts, incarnation: Incarnation) -> NodeConfig {
     let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
     let mut node = NodeConfig::new(parts.id, voters, incarnation, seed);
     node.addresses = parts.addresses.clone();
+    node.read_destination = dtask_client::api::http::read_destination;
     node.peers = parts.peers.iter().map(|(id, at)| (*id, at.as_str().into())).collect();
     node.outbox_bytes_max = parts.outbox_bytes_max;
     node.history_pacing.delay = parts.history_delay.unwrap_or(node.history_pacing.delay);
+    node.has_default_history = parts.has_default_history;
     node.max_level = parts.max_level.unwrap_or(node.max_level);
     if let Some(bytes) = parts.snapshot_log_bytes_min {
         node.snapshot_log_bytes_min = bytes;

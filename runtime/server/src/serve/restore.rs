@@ -127,7 +127,8 @@ async fn create_cluster(
         HistoryChoice::Unspecified if state.history_epoch() != 0 => {
             return Err(
                 "--history: pass the old cluster's history database to recover newer changes from \
-                 it, or pass --history none if the database is lost or this is a test restore"
+                 it. A node without --history has it in history.db in its data directory. Pass \
+                 --history none if the database is lost or this is a test restore"
                     .to_owned(),
             );
         }

@@ -116,7 +116,10 @@ impl Api {
     /// uninitialized or another cluster's, because it then proves nothing about this cluster's
     /// tasks (P8.6, P9.2).
     pub(super) async fn verified_history(&self) -> Result<Option<&dyn HistoryRead>, ApiError> {
-        let Some(history) = self.history_reader() else { return Ok(None) };
+        let Some(history) = self.history_reader() else {
+            let is_missing = self.local_view().await?.lacks_history;
+            return if is_missing { Err(ApiError::history_mismatch()) } else { Ok(None) };
+        };
         let seen = self.history_identity.verified_at();
         if seen.is_some_and(|at| at.elapsed() < VERIFIED_FOR) {
             return Ok(Some(history));

@@ -246,6 +246,7 @@ fn cluster_view() -> ClusterView {
         applied_index: 9,
         digest: 0,
         history_epoch: EPOCH,
+        lacks_history: false,
         history_lag: 0,
         history_age_ms: 0,
         history_trouble: "".into(),

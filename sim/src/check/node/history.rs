@@ -32,6 +32,8 @@ pub(super) struct HistoryWriter {
     had_trouble: bool,
     /// A cursor of this turn does not continue the log.
     has_misfit: bool,
+    /// The epoch of the open database, until the log names it. It may wait for a majority (S149).
+    unnamed: Option<u64>,
     wanted: u64,
     /// When a namespace last had half of its quota.
     crowded_at: Instant,
@@ -65,6 +67,7 @@ impl HistoryWriter {
         };
         (self.heard_at, self.failed_at) = (now, None);
         let state = node.state();
+        self.unnamed = Some(*epoch).filter(|it| node.is_leading() && *it != state.history_epoch());
         self.has_misfit |= node.is_leading()
             && match [0, *epoch].contains(&state.history_epoch()) {
                 true => !(state.stored()..=state.changes()).contains(through),
@@ -98,6 +101,7 @@ impl HistoryWriter {
                 Effect::OpenHistory { .. } => {
                     let is_due = self.led_since.is_none()
                         || self.failed_at.take().is_some_and(|at| now.since(at) >= millis(1_000))
+                        || self.unnamed.is_some() && now.since(self.heard_at) >= millis(5_000)
                         || now.since(self.asked_at) >= millis(120_000);
                     hold!("S68", is_due, "the history database is opened again without a cause");
                     (self.asked_at, self.led_since) = (now, self.led_since.or(Some(now)));
@@ -115,8 +119,10 @@ impl HistoryWriter {
                 _ => {}
             }
         }
-        let had_trouble = std::mem::replace(&mut self.had_trouble, self.has_trouble);
-        if state.stored() != self.stored.0 || had_trouble && !self.has_trouble {
+        self.unnamed.take_if(|it| *it == state.history_epoch() || self.led_since.is_none());
+        let is_failing = self.has_trouble || self.unnamed.is_some();
+        let had_trouble = std::mem::replace(&mut self.had_trouble, is_failing);
+        if state.stored() != self.stored.0 || had_trouble && !is_failing {
             self.stored = (state.stored(), now);
         }
         let is_open = self.led_since.is_some();
@@ -172,13 +178,13 @@ impl HistoryWriter {
         // While the database fails, dropped changes still count.
         hold!(
             "L11",
-            age >= least && (age <= most || self.has_trouble),
+            age >= least && (age <= most || self.has_trouble || self.unnamed.is_some()),
             "the history backlog is {least} to {most} ms old, not {age}"
         );
         let has_trouble = self.has_trouble && view.changes > stored;
         hold!(
             "L11",
-            trouble.is_empty() != has_trouble,
+            trouble.is_empty() != has_trouble || !trouble.is_empty() && self.unnamed.is_some(),
             "history fails: {has_trouble}, {trouble:?}"
         );
         Ok(())

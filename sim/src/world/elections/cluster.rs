@@ -9,7 +9,7 @@ use dtask_core::effect::Effect;
 use dtask_core::fair_queue::Principal;
 use dtask_core::id::{Incarnation, NodeId, Ticket};
 use dtask_core::limits::{PEER_PROBE_INTERVAL, PEER_PROBES};
-use dtask_core::log::Recovered;
+use dtask_core::log::{LogMetadata, Recovered};
 use dtask_core::machine::Driver;
 use dtask_core::node::{Input, Node, NodeConfig};
 use dtask_core::spec::TaskDraft;
@@ -36,6 +36,8 @@ pub(super) struct Cluster {
     reports_refusals: bool,
     pub at: u64,
     nodes: Vec<Driver<Node>>,
+    /// The configuration of each node, and everything that it has written.
+    disks: Vec<(NodeConfig, Recovered)>,
     frozen_until: Vec<u64>,
     /// The inputs of each node, by their time and order.
     inboxes: Vec<BTreeMap<(u64, usize), Input>>,
@@ -53,10 +55,16 @@ impl Cluster {
             let mut config = NodeConfig::new(node, voters.clone(), incarnation, layout.seed);
             config.addresses.grpc = format!("n{node}:7171").into();
             let disk = Recovered { boot_count: 1, incarnation, ..Recovered::default() };
-            Driver::new(Node::new(config, disk))
+            (config, disk)
         };
+        let disks = Vec::from_iter(voters.iter().map(start));
         Self {
-            nodes: voters.iter().map(start).collect(),
+            nodes: disks
+                .iter()
+                .cloned()
+                .map(|(config, disk)| Driver::new(Node::new(config, disk)))
+                .collect(),
+            disks,
             layout,
             reports_refusals,
             at: 0,
@@ -80,6 +88,15 @@ impl Cluster {
     /// The highest term, which counts the elections.
     pub(super) fn term(&self) -> u64 {
         self.nodes.iter().map(|node| node.machine().consensus().term()).max().unwrap_or(0)
+    }
+
+    /// The epoch of the history database that a node's log names.
+    pub(super) fn history_epoch(&self, node: usize) -> u64 {
+        self.machine(node).state().history_epoch()
+    }
+
+    pub(super) fn machine(&self, node: usize) -> &Node {
+        self.nodes[node].machine()
     }
 
     /// Stops a node's process for a while, or forever. Its connections stay open.
@@ -113,6 +130,19 @@ impl Cluster {
         }
     }
 
+    /// Kills a node's process, and starts another one from its disk after `millis`.
+    pub(super) fn restart(&mut self, node: usize, millis: u64) {
+        self.freeze(node, millis);
+        for other in self.others(node) {
+            self.refuse(node, other, millis);
+            self.broken_until.insert((node, other), self.at + millis);
+        }
+        self.inboxes[node].clear();
+        let (config, disk) = &mut self.disks[node];
+        disk.boot_count += 1;
+        self.nodes[node] = Driver::new(Node::new(config.clone(), disk.clone()));
+    }
+
     pub(super) fn run(&mut self, millis: u64) {
         (0..millis).for_each(|_| self.step());
     }
@@ -126,7 +156,7 @@ impl Cluster {
         self.at - began
     }
 
-    fn deliver(&mut self, node: usize, after: u64, input: Input) {
+    pub(super) fn deliver(&mut self, node: usize, after: u64, input: Input) {
         self.sent += 1;
         self.inboxes[node].insert((self.at + after, self.sent), input);
     }
@@ -163,6 +193,15 @@ impl Cluster {
         for effect in Vec::from_iter(driver.effects()) {
             match effect {
                 Effect::Persist(persist) => {
+                    let disk = &mut self.disks[node].1;
+                    if let Some(LogMetadata::Formed { cluster, voters }) = &persist.metadata {
+                        disk.formed = Some((*cluster, voters.clone()));
+                    }
+                    if let Some(first) = persist.entries.first() {
+                        disk.entries.truncate(first.index as usize - 1);
+                    }
+                    disk.entries.extend_from_slice(&persist.entries);
+                    disk.hard_state = persist.hard_state;
                     let input = Input::Persisted { n: persist.n };
                     self.deliver(node, self.layout.delays[node].1, input);
                 }

@@ -1,9 +1,10 @@
-//! How soon a leader is replaced (L27), and that it is not replaced without need (L28).
+//! How soon a leader is replaced (L27, L31), and that it is not replaced without need (L28).
 //!
 //! The main simulation cannot tell which of its many faults caused an election. Each seed therefore
 //! ends with single faults in a healthy [`Cluster`] on a local network.
 
 mod cluster;
+mod databases;
 
 use dtask_core::rng::Rng;
 
@@ -15,7 +16,9 @@ use crate::check::{Verdict, Violation, hold};
 const FOREVER: u64 = u64::MAX / 2;
 /// L27's limit after the death of a process, for 3 voters and for 5.
 const DEATH_MAX: [u64; 2] = [250, 330];
-/// The same for 3 voters with a round trip of up to 34 ms.
+/// What L31 adds to those limits, because ticks are rarer than reports of refused connections.
+const RESTART_EXTRA: u64 = 50;
+/// L27's limit for 3 voters with a round trip of up to 34 ms.
 const DISTANT_DEATH_MAX: u64 = 450;
 /// L27's limits after a silent loss. The first is the minimum election timeout, less the age of the
 /// last heartbeat and a tick. The second allows for several split votes.
@@ -54,6 +57,9 @@ pub(super) fn run(seed: u64) -> Verdict {
         l27_dead_leader_is_replaced(&distant, calm, DISTANT_DEATH_MAX)?;
     } else if rng.chance(1, 4) {
         l27_silent_leader_takes_the_timeout(&layout, calm)?;
+    } else if seed.is_multiple_of(3) {
+        let limit = DEATH_MAX[usize::from(size > 3)] + RESTART_EXTRA;
+        l31_restarted_leader_is_replaced(&layout, calm, rng.range(1, 200), limit)?;
     } else {
         l27_dead_leader_is_replaced(&layout, calm, DEATH_MAX[usize::from(size > 3)])?;
     }
@@ -64,7 +70,8 @@ pub(super) fn run(seed: u64) -> Verdict {
         2 => Disturbance::BrokenLink { follower },
         _ => Disturbance::BusyLeader { follower, stall: rng.range(0, OUTAGE_MAX) },
     };
-    l28_live_leader_is_kept(&layout, calm, disturbance)
+    l28_live_leader_is_kept(&layout, calm, disturbance)?;
+    databases::s149_new_database_needs_a_majority(&layout, rng)
 }
 
 /// Starts a cluster, and lets it run with a leader for `calm`.
@@ -97,6 +104,27 @@ fn l27_dead_leader_is_replaced(layout: &Layout, calm: u64, limit: u64) -> Verdic
         "L27",
         took <= limit && elections == 1,
         "replacing a dead leader takes {took} ms and {elections} elections: {layout:?}"
+    );
+    Ok(())
+}
+
+/// L31: a leader that is running again after `outage` is replaced almost as soon as a dead one.
+fn l31_restarted_leader_is_replaced(
+    layout: &Layout,
+    calm: u64,
+    outage: u64,
+    limit: u64,
+) -> Verdict {
+    let (mut cluster, leader) = start(layout, calm, true)?;
+    let term = cluster.term();
+    cluster.restart(leader, outage);
+    let took = cluster.run_until_leader(*SILENCE.end());
+    let elections = cluster.term() - term;
+    hold!(
+        "L31",
+        took <= limit && elections == 1,
+        "replacing a leader that restarts after {outage} ms takes {took} ms and {elections} \
+         elections: {layout:?}"
     );
     Ok(())
 }

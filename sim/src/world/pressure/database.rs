@@ -1,6 +1,10 @@
 //! A leader without a history database, and with databases that do not match its log (P9.2, P9.5).
 
+use dtask_core::api::{MembershipRequest, Reply, Request};
 use dtask_core::effect::{Effect, HistoryMisfit, LogEvent};
+use dtask_core::fair_queue::Principal;
+use dtask_core::id::{Incarnation, NodeId};
+use dtask_core::member::NodeInfo;
 use dtask_core::node::Input;
 use dtask_core::spec::{AttemptOutcome, TaskDraft};
 
@@ -13,7 +17,30 @@ const KEPT: u64 = 10;
 
 pub(super) fn run() -> Verdict {
     l17_memory_is_limited_without_a_database()?;
+    s150_default_database_replaces_none_and_is_not_shared()?;
     s18_only_the_logs_database_is_written()
+}
+
+/// S150: a node without `--history` uses only its first database, and lets no node join.
+fn s150_default_database_replaces_none_and_is_not_shared() -> Verdict {
+    let mut rig = Rig::start(|it| it.has_default_history = true)?;
+    for epoch in [7, 8] {
+        rig.feed(Input::HistoryFailed { why: "the file is gone".into() });
+        rig.feed(Input::HistoryReady { epoch, through: 0 });
+        rig.run_for(3 * STEP)?;
+        let named = rig.state().history_epoch();
+        hold!("S150", named == 7, "the log names database {named} after {epoch} was opened");
+    }
+    let opens = rig.observe(50, STEP)?.iter().any(|it| matches!(it, Effect::OpenHistory { .. }));
+    hold!("S150", opens, "the refused database is not opened again after 5 s");
+    let member = Box::new(NodeInfo { grpc: "n2:7171".into(), ..NodeInfo::default() });
+    let join =
+        MembershipRequest::Join { incarnation: Incarnation(2), previous_id: NodeId(0), member };
+    rig.request(Principal::Connection(0), Request::Members(join));
+    let effects = rig.observe(3, STEP)?;
+    let is_refusal = |it: &Effect| matches!(it, Effect::Reply { reply: Reply::Rejected(_), .. });
+    hold!("S150", effects.iter().any(is_refusal), "a node may join: {effects:?}");
+    Ok(())
 }
 
 /// L17: with `--history none`, the leader evicts by number and by size. S62: the host gets each

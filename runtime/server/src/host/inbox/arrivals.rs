@@ -85,6 +85,7 @@ impl Senders {
                 | Input::HistoryReady { .. }
                 | Input::HistoryStored { .. }
                 | Input::HistoryFailed { .. }
+                | Input::HistorySeen { .. }
                 | Input::HistoryForeign { .. },
             ) => &self.peers,
         }

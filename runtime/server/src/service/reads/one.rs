@@ -214,7 +214,9 @@ impl Api {
 
     /// This node's view of the cluster, without waiting for the leader.
     pub async fn cluster(&self) -> Result<v1::Cluster, ApiError> {
-        let mut cluster = views::cluster(*self.local_view().await?);
+        let view = self.local_view().await?;
+        let has_no_backlog = self.history.is_none() && !view.lacks_history;
+        let mut cluster = views::cluster(*view);
         cluster.troubles.extend(self.status().troubles().list());
         cluster.closed = self.status().authenticator().tls().is_some();
         cluster.caller_role = self.context.token().map(|it| it.grant.role.name().into());
@@ -225,7 +227,7 @@ impl Api {
             };
         }
         // P9.5: without a database, finished tasks that stay in memory are not a backlog.
-        if self.history.is_none() {
+        if has_no_backlog {
             cluster.history_age = 0;
         }
         Ok(cluster)

@@ -1,0 +1,59 @@
+//! Decides whether the leader may switch the cluster to its own history database (P9.2).
+//!
+//! Each node reports the epoch of the database that it is configured with in its vitals. A database
+//! that the log does not name needs a majority of the voters, so that one node with a wrong
+//! `--history` cannot move the cluster's history. `--history none` counts as the epoch 0.
+
+use super::Node;
+use crate::consensus::quorum;
+use crate::seeded_bugs::Bug;
+
+const NO_MAJORITY: &str = "the leader's --history differs from that of the other voters, or they \
+     cannot read the database, so it is not used; give all nodes the same --history. An SQLite file \
+     works only for nodes on one machine, and needs an absolute path";
+
+const DEFAULT_IS_EMPTY: &str = "the node was started without --history, but history.db in its data \
+     directory is not the database that has its history; restart it with --history and that \
+     database. If the database is lost, pass --history sqlite:DATA_DIRECTORY/history.db once, or \
+     --history none";
+
+impl Node {
+    /// Lets the leader use the database that it has opened, or records why it must wait.
+    pub(super) fn decide_history(&mut self) {
+        let Some(epoch) = self.leader.as_ref().and_then(|it| it.history.candidate_epoch()) else {
+            return;
+        };
+        let is_accident =
+            self.config.has_default_history && ![0, epoch].contains(&self.state.history_epoch());
+        let verdict = if is_accident && !Bug::DefaultHistoryReplaces.is_on() {
+            Err(DEFAULT_IS_EMPTY)
+        } else if self.has_history_majority(epoch) || Bug::OneNodeMovesHistory.is_on() {
+            Ok(())
+        } else {
+            Err(NO_MAJORITY)
+        };
+        if let Some(leader) = &mut self.leader {
+            leader.history.decide(verdict);
+        }
+    }
+
+    /// Whether this node runs with `--history none`, but the cluster does not.
+    pub(super) fn lacks_history(&self) -> bool {
+        self.fitness.vitals().own_history() == Some(0) && !self.has_history_majority(0)
+    }
+
+    /// Whether a majority of the voters uses this node's database, which has `epoch`. Upholds S149.
+    fn has_history_majority(&self, epoch: u64) -> bool {
+        let (vitals, is_first) = (self.fitness.vitals(), self.state.history_epoch() == 0);
+        let agrees = |id: &_| match vitals.history_of(*id) {
+            _ if *id == self.config.id => true,
+            Some(reported) => reported == epoch,
+            // Release 0.4.0 reports nothing. A rolling upgrade must not stop a cluster that has no
+            // database, but it can postpone the replacement of one.
+            None if vitals.silence(self.now, *id).is_some() => is_first || epoch == 0,
+            None => is_first && epoch == 0,
+        };
+        let members = self.consensus.members();
+        members.voters().filter(agrees).count() >= quorum(members.voters().count())
+    }
+}
