@@ -124,6 +124,13 @@ CALLS = [
         refusal={"error": "too deep", "not_retryable": True},
         writes=[running("a")],
     ),
+    Replay(
+        "a child that the access token denies diverges",
+        despite(call("a", catch=True)),
+        DIVERGES,
+        refusal={"error": "the token lacks --children", "not_retryable": True, "diverged": True},
+        writes=[running("a")],
+    ),
 ]
 
 BOTH = [start("a"), start("b", BILL)]

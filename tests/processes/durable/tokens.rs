@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use dtask_tests::cluster::{Cluster, ProcessOptions, binary};
 use dtask_tests::process::run_cli;
+use rustix::process::Signal;
 
 use super::api::PATIENCE;
 
@@ -41,16 +42,32 @@ fn children_need_a_token_that_allows_them_and_their_queue_and_type() -> Result<(
         cluster.start_worker_at(name, 2, ProcessOptions { args, ..ProcessOptions::default() })?;
     }
 
-    for (id, queue, call, code, text) in [
-        ("a", "plain", "undo x -- true", 1, "token plain does not allow children"),
-        ("b", "default", "call x --queue plain -- true", 1, "does not allow queue \"shop/plain\""),
-        ("c", "default", "call x --type resize", 1, "does not allow task type \"resize\""),
-        ("d", "default", "call x --queue bank/default -- true", 1, "not in the task's namespace"),
-        ("e", "default", "call x -- true", 0, "succeeded"),
+    for (id, queue, call) in [
+        ("a", "plain", "undo x -- true"),
+        ("b", "default", "call x --queue plain -- true"),
+        ("c", "default", "call x --type resize"),
+        ("d", "default", "call x --queue bank/default -- true"),
+        ("e", "default", "call x -- true"),
     ] {
         let submit = format!("--namespace shop submit --durable --id {id} --queue {queue}");
         prints(&format!("{submit} -- {} flow {call}", binary("dtask").display()), 0, "")?;
-        prints(&format!("task wait shop/{id}"), code, text)?;
     }
+    for (id, reason) in
+        [("a", "--children"), ("b", "does not allow queue"), ("c", "does not allow task type")]
+    {
+        cluster.until(reason, PATIENCE, |_| {
+            let task = cli(&format!("task get shop/{id} -o json"))?.1;
+            Ok((task.contains("\"diverged\"") && task.contains(reason)).then_some(()))
+        })?;
+    }
+    prints("task wait shop/d", 1, "not in the task's namespace")?;
+    prints("task wait shop/e", 0, "succeeded")?;
+
+    // A worker with a better token continues the run.
+    cluster.signal_worker(1, Signal::TERM)?;
+    prints(&format!("{create} better --queue plain --children --out {folder}/better"), 0, "")?;
+    let args = vec!["--access".into(), format!("{folder}/better")];
+    cluster.start_worker_at("better", 2, ProcessOptions { args, ..ProcessOptions::default() })?;
+    prints("task wait shop/a", 0, "succeeded")?;
     prints("--namespace shop task steps e", 0, " e~child.")
 }

@@ -15,7 +15,7 @@ use crate::leader::workers::leases::Leases;
 use crate::leader::workers::sessions::Sessions;
 use crate::limits;
 use crate::spec::durable::{
-    Committed, EntryKind, JournalError, JournalWrite, JournalWritten, StartedStep,
+    Committed, EntryKind, JournalError, JournalWrite, JournalWritten, StartedStep, child,
 };
 use crate::state::{Applied, Command, Refusal, State};
 use crate::time::Timestamp;
@@ -84,6 +84,7 @@ impl Writes {
                 Some(_) => write
                     .changes
                     .check()
+                    .and_then(|()| child::check_allowed(&write.changes.tasks))
                     .and_then(|()| state.tasks_of_write(write.token, &write.changes).map(drop)),
             };
             match checked {
@@ -138,7 +139,7 @@ fn should_yield(
 
 /// The error with which an attempt fails after `apply` has refused its write.
 fn write_error(refusal: Refusal) -> JournalError {
-    let transient = |message: &str| JournalError { message: message.into(), retryable: true };
+    let transient = JournalError::transient;
     match refusal {
         Refusal::StaleToken => transient("the attempt has lost its lease, and cannot record steps"),
         Refusal::NamespaceFull => transient(

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::JournalError;
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 use crate::spec::codec::{put_profile, read_profile};
@@ -16,6 +17,8 @@ use crate::spec::workflows::steps::StepTask;
 /// The first byte of an encoded definition. An error follows the one, and a task the other.
 const REFUSED: u8 = 0;
 const VALID: u8 = 1;
+/// Like `REFUSED`, for a task that the worker's access token does not allow.
+const DENIED: u8 = 2;
 
 /// Encodes the result of validating a child's definition, without its id and payload. An error
 /// travels with the write, so that the leader answers it like any other refusal.
@@ -32,6 +35,23 @@ pub fn encode(checked: Result<&NewTask, &str>) -> Bytes {
         }
     }
     out.into()
+}
+
+/// Encodes the error for a task that the worker's access token does not allow.
+pub fn encode_denied(error: &str) -> Bytes {
+    [&[DENIED], error.as_bytes()].concat().into()
+}
+
+/// Makes the run diverge if a write has a denied task, so that another access token repairs it.
+/// Upholds S151.
+pub fn check_allowed(tasks: &[Bytes]) -> Result<(), JournalError> {
+    match tasks.iter().find_map(|task| task.strip_prefix(&[DENIED])) {
+        Some(error) => {
+            let error = JournalError::permanent(String::from_utf8_lossy(error));
+            Err(JournalError { diverged: true, ..error })
+        }
+        None => Ok(()),
+    }
 }
 
 /// Encodes a task with its payload, as a journal keeps a compensation.

@@ -47,9 +47,12 @@ pub(super) fn encode_written(written: JournalWritten) -> pb::JournalWritten {
             child_number,
             ..answer
         },
-        Err(JournalError { message, retryable }) => {
-            pb::JournalWritten { error: message.into(), not_retryable: !retryable, ..answer }
-        }
+        Err(JournalError { message, retryable, diverged }) => pb::JournalWritten {
+            error: message.into(),
+            not_retryable: !retryable,
+            diverged,
+            ..answer
+        },
     }
 }
 
@@ -60,9 +63,11 @@ pub(super) fn decode_written(written: pb::JournalWritten) -> Result<JournalWritt
             should_yield: written.should_yield,
             child_number: written.child_number,
         }),
-        false => {
-            Err(JournalError { message: written.error.into(), retryable: !written.not_retryable })
-        }
+        false => Err(JournalError {
+            message: written.error.into(),
+            retryable: !written.not_retryable,
+            diverged: written.diverged,
+        }),
     };
     Ok(JournalWritten { token: token(written.token)?, sequence: written.sequence, result })
 }

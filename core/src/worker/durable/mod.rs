@@ -414,6 +414,9 @@ impl Replay {
 
 impl From<JournalError> for Halt {
     fn from(error: JournalError) -> Self {
+        if error.diverged {
+            return refused(&error.message);
+        }
         Self::new(HandlerExit::failure(error.message, error.retryable))
     }
 }

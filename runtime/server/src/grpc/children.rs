@@ -19,6 +19,31 @@ use crate::edge::context::RequestContext;
 /// Above the size of any valid definition. A decoded spec can be 100 times larger.
 const SPEC_BYTES_MAX: usize = 64 << 10;
 
+/// Why a worker cannot create a task.
+#[derive(Clone, Debug)]
+enum TaskError {
+    Invalid(String),
+    /// The worker's access token does not allow it.
+    Denied(String),
+}
+
+impl From<String> for TaskError {
+    fn from(error: String) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+impl TaskError {
+    fn encode(&self, name: &str) -> Bytes {
+        match self {
+            Self::Invalid(error) => child::encode(Err(error)),
+            Self::Denied(why) => {
+                child::encode_denied(&format!("cannot create the task `{name}`: {why}"))
+            }
+        }
+    }
+}
+
 /// Replaces the specs of a write by their encoded form. If an entry's task is refused, the write
 /// keeps only that entry and the reason, with which the leader answers it.
 pub(super) fn check_tasks(changes: &mut JournalChanges, context: &RequestContext) {
@@ -34,35 +59,43 @@ pub(super) fn check_tasks(changes: &mut JournalChanges, context: &RequestContext
     let tasks = Vec::from_iter((0..).zip(specs).map(check));
     let refused = changes.entries.iter().filter(|entry| entry.has_task()).find_map(|entry| {
         let error = match tasks.get(entry.task as usize)? {
-            Ok(task) => payload_error(&task.profile.kind, &entry.value)?.to_string(),
+            Ok(task) => payload_error(&task.profile.kind, &entry.value)?.to_string().into(),
             Err(error) => error.clone(),
         };
         Some((entry.clone(), error))
     });
     if let Some((mut entry, error)) = refused {
         entry.task = 0;
-        (changes.entries, changes.tasks) = (vec![entry], vec![child::encode(Err(&error))]);
+        (changes.tasks, changes.entries) = (vec![error.encode(&entry.name)], vec![entry]);
     } else {
-        changes.tasks.extend(tasks.iter().map(|it| child::encode(it.as_ref().map_err(|it| &**it))));
+        changes.tasks.extend(tasks.iter().map(|task| match task {
+            Ok(task) => child::encode(Ok(task)),
+            Err(error) => error.encode(""),
+        }));
     }
 }
 
-fn check_spec(encoded: Bytes, is_undo: bool, context: &RequestContext) -> Result<NewTask, String> {
+fn check_spec(
+    encoded: Bytes,
+    is_undo: bool,
+    context: &RequestContext,
+) -> Result<NewTask, TaskError> {
     if let Some(token) = context.token().filter(|token| !token.grant.children) {
-        return Err(format!(
+        return Err(TaskError::Denied(format!(
             "access token {} does not allow children or compensations; give the worker a token \
              from `dtask token create NAME --role worker --children`",
             token.principal.name
-        ));
+        )));
     }
     let bytes = encoded.len();
     if bytes > SPEC_BYTES_MAX {
-        return Err(format!("its options have {bytes} bytes, but the limit is {SPEC_BYTES_MAX}"));
+        let error = format!("its options have {bytes} bytes, but the limit is {SPEC_BYTES_MAX}");
+        return Err(error.into());
     }
     let mut spec = v1::TaskSpec::decode(encoded)
         .map_err(|error| format!("{error}; please report this bug in the worker's SDK"))?;
     if let Some((field, instead)) = unsupported_field(&spec) {
-        return Err(format!("it cannot have {field}; {instead}"));
+        return Err(format!("it cannot have {field}; {instead}").into());
     }
     if is_undo && spec.delivery() != v1::Delivery::AtMostOnce {
         spec.max_retries.get_or_insert(defaults::COMPENSATION_RETRIES);
@@ -75,7 +108,8 @@ fn check_spec(encoded: Bytes, is_undo: bool, context: &RequestContext) -> Result
         // An unsupported field is a better reason than the permission that it would need.
         child::read(&child::encode(Ok(&task)), "")?;
         context.check_start(&task.profile, &[]).map_err(|error| {
-            format!("{}; give the worker a token that allows it", error.0.detail)
+            let detail = error.0.detail;
+            TaskError::Denied(format!("{detail}; give the worker a token that allows it"))
         })?;
     }
     Ok(task)

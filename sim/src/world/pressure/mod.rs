@@ -6,6 +6,7 @@
 mod bursts;
 mod contention;
 mod database;
+mod denied;
 mod keys;
 mod leaks;
 mod lines;
@@ -17,6 +18,7 @@ mod readers;
 pub(super) mod rig;
 mod solo;
 mod times;
+mod turns;
 mod worker;
 
 use dtask_core::rng::Rng;
@@ -53,9 +55,11 @@ pub fn run(seed: u64) -> Verdict {
         .and_then(|()| readers::run(rng))
         .and_then(|()| keys::run(rng))
         .and_then(|()| database::run())
+        .and_then(|()| denied::s151_denied_task_makes_the_run_diverge())
         .and_then(|()| times::run())
         .and_then(|()| worker::run(seed))
         .and_then(|()| pushes::run(rng))
+        .and_then(|()| turns::run(rng))
         .and_then(|()| if seed % 23 == 1 { many_keys::run() } else { Ok(()) })
         .and_then(|()| if seed.is_multiple_of(4) { months::run(seed) } else { Ok(()) });
     verdict.map_err(|it| Violation::new(it.id, format!("in world/pressure: {}", it.detail)))

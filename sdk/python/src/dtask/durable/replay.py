@@ -251,6 +251,8 @@ class Replay:
         self._sequence += 1
         write.token, write.sequence = self.context.token, self._sequence
         answer = await self._commit(write)
+        if answer.diverged:
+            raise refused(answer.error)
         if answer.error:
             raise ReplayError(answer.error, retryable=not answer.not_retryable)
         if answer.waits:

@@ -102,7 +102,7 @@ class WorkerToLeader(_message.Message):
     def __init__(self, session: _Optional[int] = ..., hello: _Optional[_Union[WorkerHello, _Mapping]] = ..., heartbeat: _Optional[_Union[WorkerHeartbeat, _Mapping]] = ..., started: _Optional[_Union[WorkerStarted, _Mapping]] = ..., reports: _Optional[_Union[WorkerReports, _Mapping]] = ..., output: _Optional[_Union[WorkerOutput, _Mapping]] = ..., draining: _Optional[_Union[WorkerDraining, _Mapping]] = ..., save: _Optional[_Union[WorkerSave, _Mapping]] = ..., progress: _Optional[_Union[WorkerProgress, _Mapping]] = ..., writes: _Optional[_Union[WorkerWrites, _Mapping]] = ...) -> None: ...
 
 class WorkerHello(_message.Message):
-    __slots__ = ("name", "instance", "slots", "kinds", "queues", "labels", "tokens", "draining", "lease_ms", "durable", "reads_key_run", "app")
+    __slots__ = ("name", "instance", "slots", "kinds", "queues", "labels", "tokens", "draining", "lease_ms", "durable", "reads_key_run", "app", "allowed_urls", "excluded_urls")
     NAME_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
@@ -115,6 +115,8 @@ class WorkerHello(_message.Message):
     DURABLE_FIELD_NUMBER: _ClassVar[int]
     READS_KEY_RUN_FIELD_NUMBER: _ClassVar[int]
     APP_FIELD_NUMBER: _ClassVar[int]
+    ALLOWED_URLS_FIELD_NUMBER: _ClassVar[int]
+    EXCLUDED_URLS_FIELD_NUMBER: _ClassVar[int]
     name: str
     instance: int
     slots: int
@@ -127,7 +129,9 @@ class WorkerHello(_message.Message):
     durable: bool
     reads_key_run: bool
     app: str
-    def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ..., slots: _Optional[int] = ..., kinds: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., labels: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ..., lease_ms: _Optional[int] = ..., durable: _Optional[bool] = ..., reads_key_run: _Optional[bool] = ..., app: _Optional[str] = ...) -> None: ...
+    allowed_urls: _containers.RepeatedScalarFieldContainer[str]
+    excluded_urls: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., instance: _Optional[int] = ..., slots: _Optional[int] = ..., kinds: _Optional[_Iterable[str]] = ..., queues: _Optional[_Iterable[str]] = ..., labels: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ..., lease_ms: _Optional[int] = ..., durable: _Optional[bool] = ..., reads_key_run: _Optional[bool] = ..., app: _Optional[str] = ..., allowed_urls: _Optional[_Iterable[str]] = ..., excluded_urls: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class WorkerHeartbeat(_message.Message):
     __slots__ = ("seq", "tokens")
@@ -417,7 +421,7 @@ class SessionWritten(_message.Message):
     def __init__(self, writes: _Optional[_Iterable[_Union[JournalWritten, _Mapping]]] = ...) -> None: ...
 
 class JournalWritten(_message.Message):
-    __slots__ = ("token", "sequence", "waits", "error", "not_retryable", "should_yield", "child_number")
+    __slots__ = ("token", "sequence", "waits", "error", "not_retryable", "should_yield", "child_number", "diverged")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     WAITS_FIELD_NUMBER: _ClassVar[int]
@@ -425,6 +429,7 @@ class JournalWritten(_message.Message):
     NOT_RETRYABLE_FIELD_NUMBER: _ClassVar[int]
     SHOULD_YIELD_FIELD_NUMBER: _ClassVar[int]
     CHILD_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    DIVERGED_FIELD_NUMBER: _ClassVar[int]
     token: int
     sequence: int
     waits: _containers.RepeatedCompositeFieldContainer[JournalEntry]
@@ -432,7 +437,8 @@ class JournalWritten(_message.Message):
     not_retryable: bool
     should_yield: bool
     child_number: int
-    def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., waits: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., error: _Optional[str] = ..., not_retryable: _Optional[bool] = ..., should_yield: _Optional[bool] = ..., child_number: _Optional[int] = ...) -> None: ...
+    diverged: bool
+    def __init__(self, token: _Optional[int] = ..., sequence: _Optional[int] = ..., waits: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., error: _Optional[str] = ..., not_retryable: _Optional[bool] = ..., should_yield: _Optional[bool] = ..., child_number: _Optional[int] = ..., diverged: _Optional[bool] = ...) -> None: ...
 
 class SessionRenewed(_message.Message):
     __slots__ = ("seq", "extends", "dismissed")

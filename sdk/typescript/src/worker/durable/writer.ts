@@ -83,6 +83,7 @@ export class Writer {
     const written = await this.#writes
       .send({ token, sequence: ++this.#sequence, forget, entries, tasks })
       .catch(halt);
+    if (written.diverged) this.#halts.refuse(written.error);
     if (written.error) throw this.#halts.fail(written.error, written.notRetryable);
     this.#shouldYield = written.shouldYield;
     // An event that was buffered arrives with the answer.
