@@ -144,7 +144,7 @@ async fn endless_response_is_read_only_up_to_the_limit() {
     stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("it listens");
     while stream.write_all(&[b'x'; 8_192]).await.is_ok() {}
     let (ending, _) = attempt.end().await;
-    assert!(ending.succeeded && ending.error.contains("exceeds the result limit"), "{ending:?}");
+    assert!(ending.succeeded && ending.error.contains("OUTPUT_TOO_LARGE"), "{ending:?}");
 }
 
 #[tokio::test]
