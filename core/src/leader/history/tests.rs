@@ -102,6 +102,7 @@ fn silent_database_is_opened_again() {
     assert_eq!(turn(&mut leader, at(121), &state), HistoryEffect::Open);
     let mut out = Outbox::new();
     leader.history.on_ready(at(122).mono, cursor(EPOCH, 0), &state, &mut out);
+    leader.history.decide(Ok(()));
     apply(&mut state, Command::HistoryStored { epoch: EPOCH, through: 0 });
     turn(&mut leader, at(122), &state);
     stores(&mut leader, at(123), &state);
