@@ -29,7 +29,7 @@ pub(crate) enum CalendarCommand {
     },
     /// Convert iCalendar files or lists of dates into a calendar file
     #[command(after_help = "Examples:
-  dtask calendar import bank holidays.ics company-days.csv > calendars/bank.yaml
+  dtask calendar import bank holidays.ics extra.csv --covers-until 2028-12-31 > bank.yaml
   dtask calendar import freeze releases.ics --only freeze --weekdays mon-sun")]
     Import(Box<CalendarImportArgs>),
     /// Delete a calendar that no schedule uses
