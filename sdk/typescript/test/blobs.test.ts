@@ -2,7 +2,17 @@
 import assert from 'node:assert/strict';
 import { constants } from 'node:buffer';
 import { createHash } from 'node:crypto';
-import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  chownSync,
+  mkdirSync,
+  readFileSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test, type TestContext } from 'node:test';
 import fc from 'fast-check';
@@ -414,10 +424,27 @@ test('a folder renews and repairs a value, leaves no temporary file, and takes o
   utimesSync(file, 1, 1);
   await fresh.put(key, bytes);
   assert.deepEqual([await fresh.get(key), statSync(file).mtimeMs > 1_000], [bytes, true]);
-  assert.equal(statSync(file).mode & 0o777, 0o666 & ~process.umask());
+  const modes = [own, join(file, '..'), file].map((it) => statSync(it).mode & 0o777);
+  assert.deepEqual(modes, [0o700, 0o700, 0o600]);
   rmSync(file);
   mkdirSync(file);
   await assert.rejects(fresh.put(key, bytes), { code: 'EISDIR' });
-  assert.deepEqual(readdirSync(join(file, '..')), [key]);
+  assert.deepEqual(readdirSync(own), [key.slice(0, 2)]);
   await assert.rejects(fresh.get('../other'), /invalid key/);
+});
+
+test('files get the group and permissions of an existing folder', async () => {
+  const [uid, gid] = process.geteuid!()
+    ? [process.geteuid!(), Math.max(...process.getgroups!())]
+    : [65534, 65533];
+  for (const mode of [0o700, 0o750, 0o755, 0o2770]) {
+    const [own, key] = [join(folder, `shared-${mode}`), keyOf(7)];
+    mkdirSync(own);
+    chownSync(own, uid, gid);
+    chmodSync(own, mode);
+    await new FolderStore(own).put(key, Buffer.from('7'));
+    const [inner, file] = [statSync(join(own, key.slice(0, 2))), statSync(join(own, key.slice(0, 2), key))];
+    assert.deepEqual([inner.mode & 0o7777, file.mode & 0o7777], [mode, mode & 0o666]);
+    assert.deepEqual([inner.uid, inner.gid, file.uid, file.gid], [uid, gid, uid, gid]);
+  }
 });

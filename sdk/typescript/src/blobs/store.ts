@@ -1,6 +1,7 @@
 // The place where large values are kept: its interface, its error, and the implementation for a folder.
 import { randomUUID } from 'node:crypto';
-import { mkdir, open, readFile, rename, rm } from 'node:fs/promises';
+import { constants, type Stats } from 'node:fs';
+import { type FileHandle, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { brand } from '../classes.js';
 
@@ -30,7 +31,10 @@ export class StoreError extends Error {
 
 brand({ StoreError });
 
-/** A store in a folder that all clients and workers can reach, such as a shared volume. */
+/**
+ * A store in a folder that all clients and workers can reach, such as a shared volume. A folder that it creates is
+ * private to this user. Files get the folder's group and permissions.
+ */
 export class FolderStore implements Store {
   readonly #folder: string;
 
@@ -42,10 +46,20 @@ export class FolderStore implements Store {
   /** Always writes a new file, which renews the value's age and repairs a damaged copy. */
   async put(key: string, bytes: Uint8Array): Promise<void> {
     const path = this.#path(key);
-    const created = await mkdir(dirname(path), { recursive: true });
-    const temporary = `${path}.${randomUUID()}.tmp`;
+    const parent = await mkdir(dirname(this.#folder), { recursive: true });
+    const created = await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+    const root = await stat(this.#folder);
+    // Every write does this, because the subfolder's creator may have crashed before it.
+    const flags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW;
+    await withFile(dirname(path), flags, (folder) => inherit(folder, root, 0o2777)).catch(() => {});
+    // The folder's setgid bit applies here. A subfolder loses its own if its creator is not in the group.
+    const temporary = join(this.#folder, `${key}.${randomUUID()}.tmp`);
     try {
-      await sync(temporary, bytes);
+      await withFile(temporary, 'wx', async (file) => {
+        await inherit(file, root, 0o666);
+        await file.writeFile(bytes);
+        await file.sync();
+      });
       await rename(temporary, path);
     } catch (error) {
       await rm(temporary, { force: true });
@@ -54,8 +68,10 @@ export class FolderStore implements Store {
     // Windows cannot open a directory.
     if (process.platform === 'win32') return;
     // Another process may have created the subfolder without having synced its parent yet.
-    const top = dirname(created ?? dirname(path));
-    for (let folder = path; folder !== top;) await sync((folder = dirname(folder)));
+    const top = dirname(parent ?? created ?? dirname(path));
+    for (let folder = path; folder !== top;) {
+      await withFile((folder = dirname(folder)), 'r', (it) => it.sync());
+    }
   }
 
   async get(key: string): Promise<Uint8Array | undefined> {
@@ -70,12 +86,27 @@ export class FolderStore implements Store {
   }
 }
 
-/** Syncs a directory, or a new file with these bytes. */
-async function sync(path: string, bytes?: Uint8Array): Promise<void> {
-  const file = await open(path, bytes ? 'wx' : 'r');
+/** Gives a file the group of the store's folder and these bits of its mode. Root also sets the owner. */
+async function inherit(file: FileHandle, root: Stats, bits: number): Promise<void> {
+  // Both changes fail on another user's subfolder, and on a file system without permissions.
+  await file.chown(process.geteuid?.() === 0 ? root.uid : -1, root.gid).catch(() => {});
+  const status = await file.stat();
+  let { mode } = root;
+  if (status.gid !== root.gid) {
+    // This user is not in the folder's group, whose members therefore count as other users here. They get their
+    // permissions if the folder keeps all others out. This user's own group gets no more than others.
+    const others = (mode & 0o001 ? mode : mode >> 3) & 0o007;
+    mode = (mode & 0o700) | (others << 3) | others;
+  }
+  // A subfolder never loses a permission, because readers may need it for the values that it has.
+  await file.chmod((mode | status.mode) & bits).catch(() => {});
+}
+
+/** Opens a file for the duration of `use`. A new file is private. */
+async function withFile(path: string, flags: string | number, use: (file: FileHandle) => Promise<void>) {
+  const file = await open(path, flags, 0o600);
   try {
-    if (bytes) await file.writeFile(bytes);
-    await file.sync();
+    await use(file);
   } finally {
     await file.close();
   }
