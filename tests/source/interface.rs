@@ -45,7 +45,7 @@ const LIMITS: [(&str, u64); 72] = [
     ("Results that a node is to push", limits::PUSHES_MAX as u64),
     ("Pushed result", limits::PUSHED_RESULT_BYTES_MAX as u64),
     ("Unfinished tasks", limits::LIVE_TASKS_MAX),
-    ("Memory of a node in a cgroup", limits::MEMORY_PERCENT_MAX),
+    ("Memory of a node", limits::MEMORY_PERCENT_MAX),
     ("Changes in flight on the leader", limits::INFLIGHT_BYTES_MAX as u64),
     ("History backlog", limits::OUTBOX_BYTES_MAX),
     ("Remembered ids and idempotency keys", limits::DEDUP_IDS_MAX as u64),
