@@ -135,7 +135,6 @@ impl Ledger {
         changes: &Changes,
     ) -> Result<Vec<LedgerEvent>, Violation> {
         self.level = state.level();
-        self.release_retries_below_level_5();
         self.expect_hooks_of_skipped_fires();
         self.check_quotas(state, changes)?;
         // A row can show that a queue timeout has expired.
@@ -155,6 +154,7 @@ impl Ledger {
                 self.finish_by_alarm(ended.target.serial.0, ended.status)?;
             }
         }
+        self.release_retries_below_level_5();
         self.s17_stops_are_sent(changes)?;
         self.next_dedup_number = state.next_dedup_number();
         let mut meanings = std::mem::take(&mut self.journals.observed);

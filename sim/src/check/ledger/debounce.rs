@@ -90,7 +90,7 @@ impl Ledger {
         one == other || !self.is_at_level_5()
     }
 
-    /// The types of a task and of its steps. No simulated task is a command or an HTTP request.
+    /// The types of a task and of its steps. No simulated payload names a program or a URL.
     pub(super) fn work_of<'a>(&'a self, task: &'a Profile, payload: u64) -> BTreeSet<&'a str> {
         let steps = self.flows.tables.get(&payload).filter(|_| *task.kind == *steps::KIND);
         let steps = steps.into_iter().flatten().map(|step| &step.work.profile);
