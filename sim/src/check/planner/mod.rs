@@ -66,6 +66,7 @@ impl DispatchObserver for ReferencePlanner {
                 }
             }
             DispatchEvent::Paired { state, sessions, pairings, beginning, next_start } => {
+                pairings.iter().for_each(|it| parts::s145_worker_allows_url(it, state, sessions));
                 let expected = self.pair(state, sessions);
                 assert_eq!(pairings, expected, "the reference planner starts other runs");
                 if expected.len() < ENTRY_COMMANDS_MAX {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::id::RecordRef;
+use dtask_core::leader::dispatch::Pairing;
 use dtask_core::leader::workers::sessions::Sessions;
 use dtask_core::spec::destination::HTTP_KIND;
 use dtask_core::state::{ClassId, ReadyRun, State};
@@ -25,6 +26,16 @@ pub(super) struct Prefixes(BTreeSet<Box<str>>);
 /// The destination of a simulated `http` task, whose payload is that destination in quotes.
 pub fn read_destination(payload: &[u8]) -> Option<String> {
     Some(str::from_utf8(payload).ok()?.strip_prefix('"')?.strip_suffix('"')?.to_owned())
+}
+
+/// S145: a worker that lists its allowed URLs gets no run for another one.
+pub(super) fn s145_worker_allows_url(pairing: &Pairing, state: &State, sessions: &Sessions) {
+    let session = sessions.id_of(pairing.instance).and_then(|id| sessions.session(id));
+    if let Some(urls) = session.and_then(|it| it.hello.urls.as_deref())
+        && let Some(destination) = state.request_of(pairing.target).and_then(read_destination)
+    {
+        assert!(urls.allows(&destination), "S145: {pairing:?} sends to {destination}");
+    }
 }
 
 impl Prefixes {
