@@ -65,6 +65,7 @@ pub enum Bug {
     RecordedStepRunsAgain,
     RecoveryDropsLogTail,
     RefusedAppWinsFailover,
+    RelativeHistoryReplaces,
     ReloadDeposesLeader,
     RemovalAckedUnconfirmed,
     RenewedLeaseEndsEarly,
