@@ -124,7 +124,8 @@ services:
     command:
       - |
         cd /run/secrets/worker
-        test -s worker.access || dtask token create worker --role worker --type '*' --out worker.access
+        test -s worker.access ||
+          dtask token create worker --role worker --children --type '*' --out worker.access
         chmod 640 worker.access
     volumes:
       - scheduler-secrets:/run/secrets/scheduler:ro

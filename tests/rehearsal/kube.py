@@ -136,7 +136,7 @@ class Kubernetes:
 
     def start_worker(self, name: str, extra_args: tuple[str, ...] = ()) -> Pod:
         if "dtask-worker" not in self.secrets:
-            access = self.dtask("token", "create", "worker", "--role", "worker", "--type", "*")
+            access = self.dtask("token", "create", "worker", "--role", "worker", "--children", "--type", "*")
             self.secrets["dtask-worker"] = {"worker.access": access}
         template = self.objects["Deployment", "dtask-worker"]["spec"]["template"]["spec"]
         return self._start(name, template, self.engine.host(), extra_args)
