@@ -27,7 +27,8 @@ pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix,
 #[cfg(feature = "builtin")]
 #[doc(hidden)]
 pub use builtin::{
-    SecretMask, StderrTail, commit_calls, exit_code, flow_fuzzing, flow_wire, retry_after,
+    SecretMask, StderrTail, check_temporary_directory, commit_calls, exit_code, flow_fuzzing,
+    flow_wire, retry_after,
 };
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use detached::run_detached;

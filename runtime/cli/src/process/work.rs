@@ -284,6 +284,11 @@ impl WorkArgs {
             .pass_env(self.pass_env.iter().cloned())
             .secrets(self.secrets.parse()?);
         if self.starts_commands() {
+            dtask_worker::check_temporary_directory().map_err(|error| {
+                let path = std::env::temp_dir();
+                Failure::usage(format!("cannot write to {}: {error}", path.display()))
+                    .hint("set TMPDIR to a writable directory for reports and checkpoints")
+            })?;
             let watched = dtask_client::platform::own_program()
                 .and_then(|program| handlers.watchdog(program, Some(identity.clone())));
             handlers = watched.map_err(|error| {

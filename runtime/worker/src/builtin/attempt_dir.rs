@@ -7,7 +7,6 @@ use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,8 +47,7 @@ pub(super) struct RequestedDelays {
 /// The temporary directory of one attempt. Dropping it removes the directory.
 #[derive(Debug)]
 pub(super) struct AttemptDir {
-    /// `None` if it could not be created. A command without input files still runs.
-    path: Option<PathBuf>,
+    path: PathBuf,
 }
 
 impl AttemptDir {
@@ -59,24 +57,11 @@ impl AttemptDir {
         upstreams: &[u8],
         saved: &[u8],
     ) -> io::Result<(Self, Vec<(String, OsString)>)> {
-        static WARNED: Once = Once::new();
         // Other users can write to the parent directory, so the name must be unguessable. It must
         // also be short, because the path of a socket in the directory is limited to 103 bytes.
         let path = stem.with_extension(format!("{:x}", uuid::Uuid::new_v4().as_u64_pair().1));
-        let folder = match DirBuilder::new().mode(0o700).create(&path) {
-            Ok(()) => Self { path: Some(path) },
-            Err(error) if upstreams.is_empty() && saved.is_empty() => {
-                WARNED.call_once(|| {
-                    tracing::warn!(
-                        %error,
-                        "cannot create a temporary directory, so commands cannot report through \
-                         DTASK_TASK_REPORT; set TMPDIR to a writable directory"
-                    );
-                });
-                Self { path: None }
-            }
-            Err(error) => return Err(error),
-        };
+        DirBuilder::new().mode(0o700).create(&path)?;
+        let folder = Self { path };
         let given = |name, data: &[u8]| match data {
             [] => Ok(PathBuf::from(DEV_NULL)),
             data => fs::write(folder.file(name), data).map(|()| folder.file(name)),
@@ -111,21 +96,20 @@ impl AttemptDir {
         }
     }
 
-    pub(super) fn path(&self) -> Option<&Path> {
-        self.path.as_deref()
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        self.path.as_ref().map_or_else(|| DEV_NULL.into(), |path| path.join(name))
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.path.join(name)
     }
 }
 
 impl Drop for AttemptDir {
     fn drop(&mut self) {
-        if let Some(path) = &self.path {
-            let _gone_already = fs::remove_dir(path).or_else(|_| fs::remove_dir_all(path));
-        }
+        let _gone_already = fs::remove_dir(&self.path).or_else(|_| fs::remove_dir_all(&self.path));
     }
+}
+
+/// Fails if no command could start, because this process cannot write to its `TMPDIR`.
+pub fn check_temporary_directory() -> io::Result<()> {
+    AttemptDir::create(&random_stem(), &[], &[]).map(drop)
 }
 
 /// Generates the path prefix for the directories of one worker. It is absolute, because commands
@@ -256,10 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_command_with_input_files_needs_a_directory() {
-        let stem = Path::new("/dev/null/dtask-1");
-        let (_, env) = AttemptDir::create(stem, b"", b"").expect("it goes without");
-        assert!(env.iter().all(|(_, file)| file == DEV_NULL), "{env:?}");
-        assert!(AttemptDir::create(stem, b"", b"7").is_err());
+    fn command_without_input_files_needs_a_directory_for_its_reports() {
+        assert!(AttemptDir::create(Path::new("/dev/null/dtask-1"), b"", b"").is_err());
     }
 }

@@ -21,7 +21,7 @@ pub(in crate::builtin) fn listen(
     dtask_directory: Option<&Path>,
     env: &mut BTreeMap<String, OsString>,
 ) -> io::Result<UnixListener> {
-    let socket = folder.path().ok_or_else(|| io::Error::other("it has no directory"))?.join("flow");
+    let socket = folder.file("flow");
     let (short, _directory) = socket_path(&socket)?;
     let listener = UnixListener::bind(short)?;
     env.insert(SOCKET_VARIABLE.to_owned(), socket.into());
