@@ -111,9 +111,9 @@ impl NewTask {
         self.check_conflicts()?;
         self.ensure_id();
         let mut spec: v1::TaskSpec = read_fields(self.fields)?;
-        combinations::check(&spec, "").map_err(Error::refused)?;
         spec.payload = self.payload?;
         spec.at = self.delay.map(|delay| (now + delay).as_micros()).or(spec.at);
+        combinations::check(&spec, "").map_err(Error::refused)?;
         if let Some(workflow) = self.workflow {
             spec.steps = workflow.into_steps()?;
         }

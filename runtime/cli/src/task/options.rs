@@ -4,6 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use clap::Args;
+use dtask_client::api::combinations;
 use dtask_core::limits;
 use dtask_core::spec::text::{parse_end_time, parse_time};
 use dtask_core::time::Timestamp;
@@ -307,7 +308,7 @@ impl SpecOptions {
                 .collect::<Result<_, _>>()?,
             ..when.calendar.add_to(self.policies.spec()?)?
         };
-        dtask_client::api::combinations::check(&spec, "")?;
+        combinations::check_part(&spec, "")?;
         Ok(spec)
     }
 

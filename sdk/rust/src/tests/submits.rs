@@ -21,6 +21,7 @@ async fn contradictory_options_are_refused() -> Result<(), Error> {
         (debounced().unique("other"), "unique"),
         (mail().option("at", "2030-01-01T00:00:00Z").delay(Duration::ZERO), "at"),
         (mail().every(super::HOUR).option("timezone", "Europe/Paris"), "timezone"),
+        (mail().option("timezone", "Europe/Paris"), "timezone"),
     ] {
         let error = client.submit(call).await.expect_err(field);
         assert_eq!((error.reason(), &*error.fields()[0].field), ("FIELD_INVALID", field));

@@ -15,9 +15,16 @@ use super::{ApiError, fields};
 /// The task fields for which protobuf cannot tell an empty string from an absent one.
 const NON_EMPTY_FIELDS: [&str; 5] = ["type", "queue", "cron_expr", "timezone", "owner"];
 
-/// Parses a task. An empty string in `NON_EMPTY_FIELDS` is an error: it is probably an unset
-/// template variable, and treating it as absent would make a nightly task run at once.
+/// Parses a whole task, and refuses options that would have no effect together.
 pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, ApiError> {
+    let task = read_fields(body)?;
+    super::combinations::check(&task, "")?;
+    Ok(task)
+}
+
+/// Parses a task's fields. An empty string in `NON_EMPTY_FIELDS` is an error: it is probably an unset
+/// template variable, and treating it as absent would make a nightly task run at once.
+fn read_fields(body: &[u8]) -> Result<v1::TaskSpec, ApiError> {
     let task = read(body)?;
     let fields: BTreeMap<String, &RawValue> = read_raw(body)?;
     for word in NON_EMPTY_FIELDS {
@@ -29,7 +36,6 @@ pub fn read_task(body: &[u8]) -> Result<v1::TaskSpec, ApiError> {
             ));
         }
     }
-    super::combinations::check(&task, "")?;
     Ok(task)
 }
 
@@ -41,7 +47,8 @@ fn read_raw(body: &[u8]) -> Result<BTreeMap<String, &RawValue>, ApiError> {
 /// which are reset to their defaults.
 pub fn read_changes(body: &[u8]) -> Result<(v1::TaskSpec, Vec<String>), ApiError> {
     let (given, mut reset) = split_nulls(body)?;
-    let task = read_task(&given)?;
+    let task = read_fields(&given)?;
+    super::combinations::check_part(&task, "")?;
     // A message cannot tell an empty list from an absent one.
     let reported = fields::of_spec(&task)?;
     let named = read_raw(&given)?.into_keys();
