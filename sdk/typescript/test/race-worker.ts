@@ -37,7 +37,7 @@ const aborted = (signal: AbortSignal) => once(signal, 'abort').then(fail);
 const newShutdown = () => once(process, 'SIGHUP');
 process.setMaxListeners(0);
 /** Each of these is used by one case, so that no case depends on another. */
-const [shutdown, declared, known] = [newShutdown(), newShutdown(), newShutdown()];
+const [shutdown, declared, known] = [shared(newShutdown), newShutdown(), newShutdown()];
 
 async function limit(running: Promise<unknown>[], remove: () => unknown) {
   await Promise.race(running);
@@ -54,9 +54,14 @@ const RACES = {
   'two queries': (end) => Promise.race([query(1_000), query(2_000).then(end), timeout(200)]),
   "a driver's own timeout": (end) =>
     Promise.race([Promise.race([query(2_000), timeout(DISTANT)]).then(end), timeout(200)]),
-  'timeout and shutdown': (end) => Promise.race([query(2_000).then(end), timeout(200), newShutdown()]),
+  'timeout and shutdown': (end) => Promise.race([query(2_000).then(end), timeout(200), shared(newShutdown)]),
   'declared shutdown': (end) => Promise.race([query(2_000).then(end), shared(() => declared), timeout(200)]),
   'known shutdown': (end) => Promise.race([query(2_000).then(end), known, timeout(200)]),
+  'a query fails first': (end) => Promise.race([query(50).then(fail), query(2_000).then(end)]),
+  'a later query fails first': (end) => Promise.race([query(2_000).then(end), query(50).then(fail)]),
+  'a query wins': (end) => Promise.race([query(50), query(2_000).then(end)]).then(fail),
+  'a query wins before the timeout': (end) =>
+    Promise.race([query(50), query(2_000).then(end), timeout(DISTANT)]).then(fail),
   'Promise.any': (end) => Promise.any([query(50), query(2_000).then(end)]).then(fail),
   'limiter with a set': (end) => Promise.race(new Set([query(50).then(fail), query(2_000).then(end)])),
   'limiter with an array': (end) => {
@@ -68,13 +73,22 @@ const RACES = {
 
   'query, timeout': () => Promise.race([query(50).then(fail), timeout(DISTANT)]),
   'timeout, query': () => Promise.race([timeout(DISTANT), query(50).then(fail)]),
+  'query, cleared timeout': () => {
+    let timer: NodeJS.Timeout;
+    const late = new Promise((_, reject) => (timer = setTimeout(reject, DISTANT)));
+    return Promise.race([query(50).finally(() => clearTimeout(timer)), late]).then(fail);
+  },
+  'query, signal': (_, signal) => Promise.race([query(50).then(fail), aborted(signal)]),
+  'query, timeout, signal': (_, signal) =>
+    Promise.race([query(50).then(fail), timeout(DISTANT), aborted(signal)]),
   'mock, timeout': () => Promise.race([sleep(50).then(fail), timeout(20_000)]),
   'bare mock, timeout': () => Promise.race([timeout(50), timeout(30_000)]),
   'mock, shutdown': () => Promise.race([sleep(50).then(fail), shutdown]),
-  'shutdown, query, timeout': () => Promise.race([newShutdown(), query(50).then(fail), timeout(DISTANT)]),
-  'pause, shutdown': () => Promise.race([sleep(50), newShutdown()]).then(fail),
+  'shutdown, query, timeout': () =>
+    Promise.race([shared(newShutdown), query(50).then(fail), timeout(DISTANT)]),
+  'pause, shutdown': () => Promise.race([sleep(50), shared(newShutdown)]).then(fail),
   'Promise.any with a timeout': () => Promise.any([query(50), sleep(DISTANT)]).then(fail),
-  'another attempt': () => Promise.race([query(0), known]).then(fail),
+  'another attempt': () => Promise.race([query(0), known]),
 } satisfies Record<string, (end: () => void, signal: AbortSignal) => Promise<unknown>>;
 
 /** Only the first try races. */

@@ -1,4 +1,4 @@
-// A retry waits for the work that has lost a race, but not for a timeout or a shutdown promise that has lost one.
+// A retry waits for the work that has lost a race, but not for a timeout or a shared promise that has lost one.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync, rmSync } from 'node:fs';
@@ -21,6 +21,10 @@ const AWAITED: Plan['race'][] = [
   'timeout and shutdown',
   'declared shutdown',
   'known shutdown',
+  'a query fails first',
+  'a later query fails first',
+  'a query wins',
+  'a query wins before the timeout',
   'Promise.any',
   'limiter with a set',
   'limiter with an array',
@@ -29,6 +33,9 @@ const AWAITED: Plan['race'][] = [
 const IGNORED: Plan['race'][] = [
   'query, timeout',
   'timeout, query',
+  'query, cleared timeout',
+  'query, signal',
+  'query, timeout, signal',
   'mock, timeout',
   'bare mock, timeout',
   'mock, shutdown',

@@ -1,8 +1,8 @@
 // The promises that an attempt's code has given to `Promise.all`, `Promise.race` or `Promise.any`. They are its
 // work, which must end before a retry.
 //
-// The exceptions are the limits of a race: its timeouts, and promises that signal a stop. A limit may never settle,
-// and a pending promise does not show what it waits for. So the way in which the race was decided tells them apart.
+// The exceptions are shared promises, and one timeout in each race. A pending promise does not show what it waits
+// for, so the last unsettled loser of a race is taken for its timeout if a timer was pending.
 import type { Leftovers } from './leftovers.js';
 
 type Branch = Promise<unknown>;
@@ -35,8 +35,11 @@ export const { factsOf } = Tag;
 let lastId = 0;
 
 export class Branches {
-  /** Weak, because a branch that nothing refers to can never settle. */
-  readonly #pending = new Set<WeakRef<Branch>>();
+  /**
+   * Weak, because a branch that nothing refers to can never settle. The value identifies the race of a loser that
+   * may be its timeout.
+   */
+  readonly #pending = new Map<WeakRef<Branch>, symbol | undefined>();
   readonly #id = ++lastId;
   #pruneAt = 0;
 
@@ -52,24 +55,25 @@ export class Branches {
 
   /** Returns the unsettled work, and forgets it. */
   take(): WeakRef<Branch>[] {
-    const work = [...this.#pending].filter((it) => !factsOf(it.deref() ?? {}).isShared);
+    const pending = [...this.#pending].filter(([it]) => !factsOf(it.deref() ?? {}).isShared);
+    const lastOf = new Map(pending.map(([branch, race]) => [race, branch]));
     this.#pending.clear();
-    return work;
+    return pending.filter(([branch, race]) => !race || lastOf.get(race) !== branch).map(([branch]) => branch);
   }
 
-  /** Adds branches that are known to be work. */
-  add(branches: Branch[]): void {
+  /** Adds branches that are work. With `race`, the last of them that stays unsettled is a timeout. */
+  add(branches: Branch[], race?: symbol): void {
     if (this.#pending.size > this.#pruneAt) {
-      for (const weak of this.#pending) if (!weak.deref()) this.#pending.delete(weak);
+      for (const weak of this.#pending.keys()) if (!weak.deref()) this.#pending.delete(weak);
       this.#pruneAt = 2 * this.#pending.size + 64;
     }
     for (const branch of branches) {
       const facts = factsOf(branch);
-      if (facts.addedTo === this.#id) continue;
-      facts.addedTo = this.#id;
+      if (!race && facts.addedTo === this.#id) continue;
+      if (!race) facts.addedTo = this.#id;
       const weak = new WeakRef(branch);
       const forget = () => this.#pending.delete(weak);
-      this.#pending.add(weak);
+      this.#pending.set(weak, race);
       branch.then(forget, forget);
     }
   }
@@ -88,24 +92,30 @@ export class Branches {
     // A limit that stays pending keeps its callback, which must not keep the other branches.
     let undecided: Branch[] | undefined = branches;
     const decide = (winner: number, isRejected: boolean) => {
-      if (undecided) this.add(this.#workAmong(undecided, winner, isRejected));
+      if (undecided) this.#addLosers(undecided, winner, isRejected);
       undecided = undefined;
     };
     for (let at = 0; at < branches.length; at++)
       branches[at]!.then(decide.bind(undefined, at, false), decide.bind(undefined, at, true));
   }
 
-  /** The losers that are work. It must be called as soon as the winner has settled. */
-  #workAmong(branches: Branch[], winner: number, isRejected: boolean): Branch[] {
+  /** It must be called as soon as the winner has settled. */
+  #addLosers(branches: Branch[], winner: number, isRejected: boolean): void {
     const { leftovers } = this;
+    const isLoser = (branch: Branch, at: number) => at !== winner && !factsOf(branch).isShared;
+    const losers = branches.filter(isLoser);
+    if (!leftovers.hasTimerOf(0)) return this.add(losers);
+    // The timer may be the work's own. If a timeout or a stop has won, it has beaten at least this much work.
+    let beaten: number;
     if (winner === 0) {
       // Work may end after a sleep too, so only a bare timer that rejects is a timeout in the first place.
-      const isTimeout = isRejected && leftovers.firing === 'directly' && !leftovers.hasTimerOf(LONG_TIMEOUT);
-      return isTimeout ? branches.slice(1, 2) : [];
+      beaten = Number(isRejected && leftovers.firing === 'directly' && !leftovers.hasTimerOf(LONG_TIMEOUT));
+    } else if (leftovers.firing) {
+      beaten = branches.slice(0, winner).filter(isLoser).length;
+    } else {
+      beaten = Number(this.isStopping() || factsOf(branches[winner]!).isShared);
     }
-    if (leftovers.firing) return branches.slice(0, winner);
-    if (!this.isStopping() && !factsOf(branches[winner]!).isShared) return [];
-    // A stop has won, and a timeout may be listed between it and the work.
-    return branches.slice(0, leftovers.hasTimerOf(0) ? 1 : winner);
+    this.add(losers.splice(0, beaten));
+    if (losers.length > 1) this.add(losers, Symbol());
   }
 }

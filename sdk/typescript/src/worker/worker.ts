@@ -461,7 +461,7 @@ export class Worker {
     this.#settings.notify(
       `handlers did not stop after their signal was aborted: ${names.join(', ')}. The worker process is ` +
         'exiting because there is no other way to stop them; pass the signal of the context or step to every ' +
-        'call that they await',
+        'call that they await, and wrap a promise that outlives them in shared(() => ...)',
     );
     // The exit also ends the other workers of this process.
     const all = [...new Set([this, ...workers])];

@@ -7,7 +7,7 @@ import type { Json } from '../../json.js';
 import type { Middleware } from '../../middleware.js';
 import { checkOptions, type Known } from '../../options.js';
 import type { Context, Runnable, Task } from '../../task.js';
-import { clearTimeout, setTimeout } from '../../timers.js';
+import { clearTimeout, race, setTimeout } from '../../timers.js';
 import { millis, type Duration } from '../../times.js';
 import { TaskSpec, type JournalWritten } from '../../wire/schema.js';
 import { Diverged } from '../../worker/durable/halts.js';
@@ -199,7 +199,7 @@ class Trial {
     this.#count();
     try {
       // A worker exits its process if it has to stop an attempt that does not end.
-      return await Promise.race([next(), this.#expired]);
+      return await race([next(), this.#expired]);
     } catch (error) {
       if (error instanceof Diverged) this.#fatal ??= error;
       throw error;
