@@ -1,4 +1,5 @@
-//! Signals and orphans with real processes: SIGHUP drains, and PID 1 acts as an init process.
+//! Signals, drains and orphans with real processes: SIGHUP and a saved login drain a worker, and
+//! PID 1 acts as an init process.
 
 use std::fs;
 use std::io::Read as _;
@@ -134,6 +135,40 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 fn send(pid: Pid, signal: Signal) {
     kill_process(pid, signal).expect("the process exists");
+}
+
+#[test]
+fn worker_starts_no_command_once_its_user_has_saved_a_login() {
+    let mut cluster = Cluster::new();
+    cluster.serve(PLAIN);
+    let home = format!("HOME={}", cluster.path("home").display());
+    let elsewhere = format!("XDG_CONFIG_HOME={}", cluster.path("elsewhere").display());
+    let environment = ["env", &home, &elsewhere];
+    let worker = cluster.worker(&environment);
+    cluster.hold();
+    fs::create_dir_all(cluster.path("home/.config/dtask")).expect("a writable directory");
+    fs::write(cluster.path("home/.config/dtask/login.access"), "").expect("a writable directory");
+    let submit = ["submit", "--id", "next", "--delivery", "at-most-once", "--", "touch", "ran"];
+    assert_eq!(cluster.call(&submit).0, 0);
+    cluster.release();
+    assert_eq!(cluster.exit_code(worker), Some(2));
+    assert_eq!(cluster.held_status(), "succeeded");
+    let restarted = cluster.worker(&environment);
+    assert_eq!(cluster.exit_code(restarted), Some(2));
+    assert!(!cluster.path("ran").exists());
+    cluster.worker(PLAIN);
+    assert_eq!(cluster.call(&["task", "wait", "next"]).0, 0);
+}
+
+#[test]
+fn repeated_run_prints_the_stored_output() {
+    let mut cluster = Cluster::new();
+    cluster.serve(PLAIN);
+    cluster.worker(PLAIN);
+    for _ in 0..2 {
+        let (code, output) = cluster.call(&["run", "--id", "once", "--", "seq", "3"]);
+        assert!(code == 0 && output.starts_with("1\n2\n3\n"), "{code}: {output}");
+    }
 }
 
 #[test]

@@ -31,6 +31,8 @@ pub struct Handlers {
     runners: BTreeMap<Box<str>, Arc<dyn Runner>>,
     /// Kills this process if a function outlives its lease.
     pub(super) alarm: Option<LeaseAlarm>,
+    /// See [`Handlers::drain_when`].
+    pub(super) must_drain: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     pub(super) grace: Grace,
     pub(super) builtin: BuiltinSettings,
     /// Where the built-in `http` handler may send requests.
@@ -75,6 +77,12 @@ impl Handlers {
     /// outlives its lease. The deadline is on the monotonic clock, or `None` while nothing runs.
     pub fn alarm(self, set: impl FnMut(Option<Instant>) + Send + Sync + 'static) -> Self {
         Self { alarm: Some(LeaseAlarm::new(Box::new(set))), ..self }
+    }
+
+    /// Checks `condition` before each frame from the leader. Once it holds, the worker returns new
+    /// attempts without starting them, waits for the running ones, and exits.
+    pub fn drain_when(self, condition: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { must_drain: Some(Box::new(condition)), ..self }
     }
 
     /// Sets the grace periods. Call it before you register commands.

@@ -30,6 +30,8 @@ use super::{Drained, WorkConfig, WorkError};
 const INBOX_MAX: usize = 1_024;
 /// This keeps turns short, but still batches many attempts into one frame.
 const TURN_INPUTS_MAX: usize = 1_024;
+/// The limit of a drain that interrupts no attempt, because that would fail an at-most-once task.
+const UNLIMITED: std::time::Duration = std::time::Duration::from_secs(3_650 * 86_400);
 
 /// Runs until `shutdown` resolves and the drain has finished. With `is_reporter`, it only reports
 /// the death of a worker, and returns once a leader has the report.
@@ -133,6 +135,11 @@ impl WorkerHost {
         let Some(input) = input else { return };
         if let Input::Finished { token, .. } = &input {
             self.running.remove(token);
+        }
+        if matches!(input, Input::Frame { .. })
+            && self.handlers.must_drain.take_if(|condition| condition()).is_some()
+        {
+            self.driver.feed(now, Input::Drain { within: UNLIMITED });
         }
         self.driver.feed(now, input);
         self.perform(now);

@@ -30,6 +30,8 @@ pub use builtin::{
     SecretMask, StderrTail, check_temporary_directory, commit_calls, exit_code, flow_fuzzing,
     flow_wire, retry_after,
 };
+#[cfg(feature = "builtin")]
+pub use builtin::account_home;
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use detached::run_detached;
 pub use function::{TaskError, TaskHandle, start_function};

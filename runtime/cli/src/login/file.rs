@@ -65,10 +65,24 @@ impl Login {
     }
 }
 
+/// The default path of the access file below the configuration directory.
+const NAME: &str = "dtask/login.access";
+
+fn directory(variable: &str) -> Option<PathBuf> {
+    std::env::var_os(variable).map(PathBuf::from).filter(|it| it.is_absolute())
+}
+
 pub(super) fn default_path() -> Option<PathBuf> {
-    let named = |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
-    let root = named("XDG_CONFIG_HOME").or_else(|| Some(named("HOME")?.join(".config")))?;
-    Some(root.join("dtask/login.access"))
+    let root = directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")))?;
+    Some(root.join(NAME))
+}
+
+/// Every default path at which this user may have saved a login. The shell in which the user logs
+/// in can have other variables than this process.
+pub(crate) fn possible_paths(account_home: Option<PathBuf>) -> Vec<PathBuf> {
+    let homes = directory("HOME").into_iter().chain(account_home);
+    let roots = directory("XDG_CONFIG_HOME").into_iter().chain(homes.map(|it| it.join(".config")));
+    roots.map(|root| root.join(NAME)).collect()
 }
 
 /// The access file of the last login, for a command without credentials. It does not apply if the

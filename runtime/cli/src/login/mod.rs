@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use self::file::Login;
-pub(crate) use self::file::{read_access, saved_access};
+pub(crate) use self::file::{possible_paths, read_access, saved_access};
 use crate::failure::{Failure, code};
 use crate::files::input::read_text_up_to;
 use crate::global_options::GlobalOptions;

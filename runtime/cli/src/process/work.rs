@@ -1,6 +1,7 @@
 //! `dtask work`, which runs a worker.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
@@ -13,9 +14,7 @@ use dtask_worker::{self, Grace, Handlers, HttpSettings, UrlPrefix, WorkConfig, W
 use super::log::{self, LogOptions};
 use super::secrets::SecretOptions;
 use super::serve::startup_failure;
-use crate::ServerOption;
 use crate::failure::{Failure, code};
-use crate::login::saved_access;
 use crate::show::out;
 use crate::signals::Signals;
 use crate::size::parse_size;
@@ -171,7 +170,17 @@ impl WorkArgs {
         client: ClientConfig,
         access: Option<PathBuf>,
     ) -> Result<(), Failure> {
-        let config = self.config(servers, client, access)?;
+        let mut config = self.config(servers, client, access)?;
+        let login = Arc::new(OnceLock::new());
+        if self.starts_commands() {
+            let (paths, login) = (login_paths(), Arc::clone(&login));
+            config.handlers = config.handlers.drain_when(move || {
+                let Some(path) = paths.iter().find(|it| it.exists()) else { return false };
+                let path = login.get_or_init(|| path.clone()).display();
+                out::note(&format!("draining, because commands could use your login in {path}"));
+                true
+            });
+        }
         // Only handlers that start a process need file descriptors.
         let commands = if self.starts_commands() { self.slots } else { 0 };
         check_file_limit(commands, dtask_client::open_files::raise())?;
@@ -199,7 +208,8 @@ impl WorkArgs {
                 _ = signals.next() => Err(Failure::quiet(code::SIGNAL + signal)),
             }
         })
-        .map_err(startup_failure)?
+        .map_err(startup_failure)??;
+        login.get().map_or(Ok(()), |path| Err(login_failure(path)))
     }
 
     /// Refuses to run commands if this user can open a cluster key, an admin socket or a saved
@@ -207,10 +217,8 @@ impl WorkArgs {
     pub(crate) fn check_user(&self, admin_path: Option<PathBuf>) -> Result<(), Failure> {
         if !self.starts_commands() {
             return Ok(());
-        } else if let Some(login) = saved_access(ServerOption::default()) {
-            let why = format!("any task's command could use your login in {}", login.display());
-            return Err(Failure::usage(why)
-                .hint("run the worker as a separate user, or run `dtask login --logout` first"));
+        } else if let Some(login) = login_paths().iter().find(|it| it.exists()) {
+            return Err(login_failure(login));
         }
         let Some(path) = admin_path else { return Ok(()) };
         let why = "this worker's user can open this key or admin socket, so any task's command \
@@ -324,6 +332,16 @@ impl WorkArgs {
             handlers,
         })
     }
+}
+
+fn login_paths() -> Vec<PathBuf> {
+    crate::login::possible_paths(dtask_worker::account_home().map(PathBuf::from))
+}
+
+fn login_failure(path: &Path) -> Failure {
+    let why = format!("any task's command could use your login in {}", path.display());
+    Failure::usage(why)
+        .hint("run the worker as a separate user, or run `dtask login --logout` first")
 }
 
 fn handler_failure(error: dtask_worker::HandlerError) -> Failure {

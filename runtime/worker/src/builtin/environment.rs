@@ -27,6 +27,11 @@ pub(super) fn base_env(pass_env: &[String]) -> BTreeMap<String, OsString> {
     compose(uid, account(uid), pass_env, |name| std::env::var_os(name))
 }
 
+/// The home directory of the worker's user in the password database, whatever `HOME` is.
+pub fn account_home() -> Option<OsString> {
+    account(rustix::process::geteuid().as_raw()).map(|entry| entry.home)
+}
+
 fn compose(
     uid: u32,
     account: Option<PasswdEntry>,

@@ -20,6 +20,7 @@ pub mod watchdog;
 
 pub use attempt_dir::check_temporary_directory;
 pub use durable::{fuzzing as flow_fuzzing, wire as flow_wire};
+pub use environment::account_home;
 pub use http::retry_after::delay as retry_after;
 pub use http::{HttpSettings, UrlPrefix, commit_calls};
 pub use last_line::StderrTail;
