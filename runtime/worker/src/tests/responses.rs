@@ -64,8 +64,9 @@ async fn retry_after_is_reported_with_a_retryable_failure() {
 
 #[tokio::test]
 async fn at_most_once_request_is_retried_only_if_its_outcome_is_known() {
-    let cases = [(None, true), (Some(""), false), (Some("502"), false), (Some("504"), false)];
-    for (status, is_known) in cases.into_iter().chain([(Some("503"), true)]) {
+    let unknown = ["", "502", "503", "504", "520", "522", "524", "598"].map(|it| (Some(it), false));
+    let known = ["429", "500", "503 X\r\nRetry-After: 1\r\nX:", "521"].map(|it| (Some(it), true));
+    for (status, is_known) in unknown.into_iter().chain(known).chain([(None, true)]) {
         for at_most_once in [false, true] {
             let (listener, host) = listen("http").await;
             let listener = status.map(|status| (listener, status));

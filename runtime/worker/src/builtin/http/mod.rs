@@ -174,10 +174,9 @@ impl HttpSettings {
                 code => matches!(code, 307 | 308),
             };
             let Some(location) = response.head.headers.get(LOCATION).filter(|_| followed) else {
-                let ending = match status.as_u16() {
-                    // A proxy reports that the server has not answered.
-                    502 | 504 if assignment.at_most_once => outcome_unknown(&summary),
-                    _ => failure(&response, &call.method, assignment.attempt > 1, summary),
+                let ending = match assignment.at_most_once && may_hide_outcome(&response) {
+                    true => outcome_unknown(&summary),
+                    false => failure(&response, &call.method, assignment.attempt > 1, summary),
                 };
                 log_error_body(response, mask, log, stop).await;
                 return Some(ending);
@@ -189,6 +188,20 @@ impl HttpSettings {
         }
         let error = format!("more than {REDIRECTS_MAX} redirects; use the final URL in the task");
         Some(HandlerExit::failure(error, false))
+    }
+}
+
+/// Whether a proxy may have sent this response after it had passed the request to the server.
+/// Proxies define their own 5xx statuses, so only those with another known meaning are excluded.
+fn may_hide_outcome(response: &HttpResponse) -> bool {
+    match response.head.status.as_u16() {
+        // Some proxies use it for a timeout or a reset. A deliberate refusal says when to return.
+        503 => !response.head.headers.contains_key("retry-after"),
+        // The standard statuses for the server's own errors.
+        500 | 501 | 505..=511 => false,
+        // Cloudflare could not connect to the server, or complete the TLS handshake.
+        521 | 523 | 525 | 526 => false,
+        status => status >= 500,
     }
 }
 
