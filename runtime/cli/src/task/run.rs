@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::logs::{self, LogCursor, LogSelector, StreamEnd};
 use super::options::{TaskOptions, read};
-use super::submit::{holder_note, submit};
+use super::submit::{finished_status, holder_note, submit};
 use super::{attach, wait};
 use crate::client::Client;
 use crate::failure::{Failure, code};
@@ -102,16 +102,29 @@ impl RunArgs {
         if self.detach {
             return out.show(&accepted, |accepted| accepted.id.clone());
         }
-        match held {
-            Some(_) => wait_for_holder(client, &accepted.id).await,
-            None => follow(client, &accepted.id, once).await,
+        match held.is_some() || finished_status(&accepted).is_some() {
+            true => wait_for_existing(client, &accepted.id).await,
+            false => follow(client, &accepted.id, once).await,
         }
     }
 }
 
 /// Waits for a task that another client created, and prints its retained output. That client may
 /// be attached to the task and relies on it, so a signal ends only the wait.
-async fn wait_for_holder(client: &Client, id: &str) -> Result<(), Failure> {
+async fn wait_for_existing(client: &Client, id: &str) -> Result<(), Failure> {
+    tokio::select! {
+        biased;
+        stopped = signals::next_stop_signal() => {
+            let why = format!("stopped waiting; task {id} was not cancelled");
+            Err(Failure::new(code::SIGNAL + stopped.map_err(signal_failure)?, why))
+        }
+        ended = show_stored(client, id) => ended,
+        never = wait::report_wait_reason(client, id, String::new()) => match never {},
+    }
+}
+
+/// Waits until a task has finished, and prints the stored output of its last attempt.
+async fn show_stored(client: &Client, id: &str) -> Result<(), Failure> {
     let finished = async {
         let ended = wait::until_done(client, id, None, None).await?;
         let last = wait::last_execution(client, id, None).await?;
@@ -125,20 +138,10 @@ async fn wait_for_holder(client: &Client, id: &str) -> Result<(), Failure> {
         }
         Ok((ended, last))
     };
-    tokio::select! {
-        biased;
-        stopped = signals::next_stop_signal() => {
-            let why = format!("stopped waiting; task {id} was not cancelled");
-            Err(Failure::new(code::SIGNAL + stopped.map_err(signal_failure)?, why))
-        }
-        finished = finished => {
-            let (ended, last) = finished.map_err(|it| run_failure(wait::after_accepted(id, it)))?;
-            outcome(&ended, last.as_ref(), false)?;
-            let marker = wait::marker(last.as_ref());
-            marker.map_or(Ok(()), |it| Err(wait::read_failure(code::OUTPUT_LOST, id, it)))
-        }
-        never = wait::report_wait_reason(client, id, String::new()) => match never {},
-    }
+    let (ended, last) = finished.await.map_err(|it| run_failure(wait::after_accepted(id, it)))?;
+    outcome(&ended, last.as_ref(), false)?;
+    let marker = wait::marker(last.as_ref());
+    marker.map_or(Ok(()), |it| Err(wait::read_failure(code::OUTPUT_LOST, id, it)))
 }
 
 /// Streams the task's output until it finishes. A signal cancels the task.
@@ -152,7 +155,10 @@ async fn follow(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
                 // one would stop. It may have finished already.
                 let _ = task::cancel(client, id, None).await;
             }
-            let (ended, last, OutputStats { missing, restarted, printed }) = ended.map_err(|it| run_failure(wait::after_accepted(id, it)))?;
+            let (ended, last, OutputStats { missing, restarted, printed, missed_all }) = ended.map_err(|it| run_failure(wait::after_accepted(id, it)))?;
+            if missed_all && !restarted {
+                return show_stored(client, id).await;
+            }
             let mut outcome = outcome(&ended, last.as_ref(), printed);
             // The stream has no size limit, unlike the stored result.
             let marker = wait::marker(last.as_ref());
@@ -167,7 +173,7 @@ async fn follow(client: &Client, id: &str, once: bool) -> Result<(), Failure> {
                 return outcome;
             }
             out::note(&format!(
-                "{missing} bytes of output were lost while this client was disconnected; \
+                "{missing} bytes of output were lost while this client was not attached; \
                  `dtask task logs {id}` shows the end of the output"
             ));
             outcome.and(Err(Failure::quiet(code::OUTPUT_LOST)))
@@ -198,12 +204,14 @@ fn signal_failure(error: std::io::Error) -> Failure {
 /// What happened to the output while it was streamed.
 #[derive(Default)]
 struct OutputStats {
-    /// The number of bytes lost while this client was disconnected.
+    /// The number of bytes lost while this client was not attached.
     missing: u64,
     /// Whether the output restarted with another attempt.
     restarted: bool,
     /// Whether the last attempt printed anything.
     printed: bool,
+    /// Whether this client received none of that, because an earlier one had read it.
+    missed_all: bool,
 }
 
 /// Prints the output of every attempt until the task has ended.
@@ -215,6 +223,7 @@ async fn stream(client: &Client, id: &str) -> Result<OutputStats, Failure> {
             StreamEnd::Finished | StreamEnd::Idle => {}
         }
         stats.printed = cursor.offset > 0;
+        stats.missed_all = stats.printed && stats.missing == cursor.offset;
         let Some(next) = next_attempt(client, id, cursor.execution).await? else {
             return Ok(stats);
         };
