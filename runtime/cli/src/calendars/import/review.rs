@@ -34,13 +34,25 @@ struct Doubt {
     unless: &'static str,
 }
 
-const DOUBTS: [Doubt; 4] = [
+const DOUBTS: [Doubt; 5] = [
     Doubt {
         reason: "marked as working days, which a calendar cannot add",
         phrases: " working day | workday | work day | working saturday | working sunday |补班|補班|\
                   上班| 班 | рабочий день | рабочая суббота | робочий день | munkanap |\
                   make up day | arbeitstag | makeup day ",
         unless: " non work| not a work| выходной |不上班|停止上班",
+    },
+    Doubt {
+        reason: "marked as open days",
+        phrases: " open | opens | opened | not closed | no closure | as usual | as normal |\
+                  business hours | office hours | opening hours | working hours | trading hours |\
+                  normal hours | regular hours | usual hours | standard hours | business day |\
+                  trading day | office day | normal day | regular day | normal business |\
+                  normal working | normal trading | regular trading | normal operation|\
+                  normal service | normal schedule | regular schedule | geöffnet | ouvert| ouvré|\
+                  abierto | abierta | aberto | aberta | aperto | aperta | laborable |営業日",
+        unless: " not open| non business | not a business | non trading | no trading |\
+                 not a trading | nicht geöffnet | non ouv| no laborable |非営業日",
     },
     Doubt {
         reason: OBSERVANCES,
@@ -58,7 +70,9 @@ const DOUBTS: [Doubt; 4] = [
     Doubt {
         reason: "marked as shortened days",
         phrases: " half day | halfday | 1 2 day | part day | early clos| closes early |\
-                  closing early | closes at | afternoon | halbtag| сокращённый | сокращенный ",
+                  closing early | closes at | afternoon | halbtag| сокращённый | сокращенный |\
+                  short day | shortened | reduced hours | limited hours | late open| delayed open|\
+                  close early | close at | closing at | noon | morning only ",
         unless: "",
     },
 ];

@@ -133,6 +133,23 @@ fn selecting_a_marked_row_by_its_mark_decides_it() {
 }
 
 #[test]
+fn row_that_says_that_its_day_is_open_is_refused() {
+    for (name, cause) in [
+        ("Christmas Eve - office open", "marked as open days"),
+        ("Normal business hours", "marked as open days"),
+        ("Juneteenth (not closed)", "marked as open days"),
+        ("Business as usual", "marked as open days"),
+        ("Reduced hours", "marked as shortened days"),
+    ] {
+        let option = format!("--accept {}", name.replace(' ', "~"));
+        decided(&format!("2027-12-24,{name}"), cause, &option);
+    }
+    for name in ["Office not open", "Non-business day", "Opening of Parliament"] {
+        assert_eq!(closed("", &format!("2027-12-24,{name}")).len(), 1);
+    }
+}
+
+#[test]
 fn events_of_several_categories_or_locations_are_refused_until_some_are_selected() {
     for (property, column) in [("CATEGORIES", "type"), ("LOCATION", "location")] {
         let file = ics(&[
