@@ -82,7 +82,9 @@ fn a_running_cluster_refuses_clearly() -> Result<()> {
     ensure!(call(&["submit", "--id", "a", "--payload", "1", "x"]).output()?.status.success());
     ensure!(call(&["submit", "--id", "a", "--payload", "1", "x"]).output()?.status.success());
     refused(call(&["submit", "--id", "a", "--payload", "2", "x"]), 4, &["a"])?;
-    refused(call(&["submit", "--cron", "0 0 0 1 1 * 2020", "x"]), 4, &["will never fire"])?;
+    let schedule = |cron| call(&["submit", "--id", "b", "--cron", cron, "x"]);
+    refused(schedule("0 0 0 1 1 * 2020"), 4, &["will never fire"])?;
+    ensure!(schedule("@daily").output()?.status.success(), "the refused schedule has the id");
     refused(call(&["task", "get", "nobody"]), 3, &["nobody"])?;
     refused(call(&["task", "cancel", "nobody"]), 3, &["nobody"])?;
     refused(call(&["task", "wait", "a", "--timeout", "1s"]), 7, &["a"])?;
@@ -92,6 +94,12 @@ fn a_running_cluster_refuses_clearly() -> Result<()> {
     ensure!(status == 400 && head.contains("application/problem+json"), "{status} {head} {body}");
     let (status, _, body) = raw_http(http, "POST", "/v1/tasks", b"{\"type\":\"x\",\"prio\":3}")?;
     ensure!(status == 400 && body.to_string().contains("prio"), "{status} {body}");
+    let ended = br#"{"type":"x","every":"1h","ends_at":"2020-01-01T00:00:00Z"}"#;
+    let (status, _, body) = raw_http(http, "POST", "/v1/tasks", ended)?;
+    ensure!(status == 409 && body["reason"] == "TERMINAL", "{status} {body}");
+    let empty = br#"{"type":"x","cron_expr":"0 0 25 12 *","except":["12-25"]}"#;
+    let (status, _, body) = raw_http(http, "POST", "/v1/tasks", empty)?;
+    ensure!(status == 400 && body.to_string().contains("never fire"), "{status} {body}");
     let bad = b"{\"type\":\"x\",\"cron_expr\":\"0 25 * * *\"}";
     let (status, _, body) = raw_http(http, "POST", "/v1/tasks", bad)?;
     ensure!(status == 400 && body["reason"] == "CRON_INVALID", "{status} {body}");

@@ -46,6 +46,14 @@ def test_ended_schedule_is_not_restarted_and_does_not_raise(client: dtask.Client
             assert client.schedule("until", call, every="1m", ends_at=ends_at).status == "succeeded"
 
 
+def test_schedule_whose_fire_times_have_passed_leaves_its_id_free(client: dtask.Client) -> None:
+    past = START - timedelta(days=1)
+    assert client.schedule("past", report.call(), cron=NIGHT, ends_at=past).status == "skipped"
+    with pytest.raises(dtask.Invalid, match="never fire"):
+        client.schedule("past", report.call(), cron=NIGHT, starts_at=past, ends_at=past + timedelta(hours=1))
+    assert client.schedule("past", report.call(), cron=NIGHT).status == "waiting"
+
+
 def test_rollback_restores_the_first_version(client: dtask.Client) -> None:
     tasks = [client.schedule("rollback", report.call(), cron=cron).message for cron in (NIGHT, NOON, NIGHT, NIGHT)]
     assert [(task.cron_expr, task.revision) for task in tasks] == [(NIGHT, 1), (NOON, 2), (NIGHT, 3), (NIGHT, 3)]

@@ -35,6 +35,9 @@ pub(crate) async fn declare(client: &Client, spec: v1::TaskSpec) -> Result<(), E
                 return Ok(());
             }
         }
+        // Its fire times have passed. It may have run on another cluster, or have left this one's
+        // history.
+        Err(error) if error.reason() == "TERMINAL" && !found => return Ok(()),
         Err(error) if error.reason() != "ID_CONFLICT" => return Err(error),
         Ok(_) | Err(_) => {}
     }

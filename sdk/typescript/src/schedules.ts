@@ -19,7 +19,12 @@ const NOT_LIVE: Reason[] = ['NOT_FOUND', 'HISTORY_UNAVAILABLE', 'HISTORY_GAP'];
 export async function declareSchedule(calls: Calls, spec: Declared, options: CallOptions): Promise<boolean> {
   const isCurrent = await update(calls, spec, options).catch(ignore(...NOT_LIVE));
   if (isCurrent) return false;
-  const accepted = await calls.ask(service.submitTask, { task: spec }, options).catch(ignore('ID_CONFLICT'));
+  const accepted = await calls.ask(service.submitTask, { task: spec }, options).catch((error: unknown) => {
+    const hasEnded = error instanceof DTaskError && error.reason === 'TERMINAL' && isCurrent === undefined;
+    return hasEnded ? ('ended' as const) : ignore('ID_CONFLICT')(error);
+  });
+  // Its fire times have passed. It may have run on another cluster, or have left this one's history.
+  if (accepted === 'ended') return false;
   if (accepted?.created) return true;
   if (accepted && isCurrent === undefined) {
     // Without a history database, this status is all that the cluster remembers of an ended task.

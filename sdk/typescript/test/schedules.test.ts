@@ -38,6 +38,12 @@ test('an ended schedule is not restarted and does not throw', async () => {
   }
 });
 
+test('a schedule whose fire times have passed leaves its id free', async () => {
+  const past = { cron: NIGHT, endsAt: '2020-03-01T00:00:00Z' };
+  assert.equal((await client.schedule('past', past, report, 1)).created, false);
+  assert.equal((await client.schedule('past', { cron: NIGHT }, report, 1)).created, true);
+});
+
 test('a rollback restores the first version', async () => {
   for (const [cron, revision] of [
     [NIGHT, 1],

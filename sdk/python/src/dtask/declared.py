@@ -121,6 +121,12 @@ async def _apply(words: Words, app: str, spec: t.TaskSpec, dry_run: bool, adopt:
         after = await schedules.declare(words, spec)
     elif before is not None and before.status == t.TASK_STATUS_CANCELLED:
         raise schedules.cancelled(spec.id)
+    if isinstance(after, t.Task):
+        has_ended = after.status == t.TASK_STATUS_SKIPPED
+    else:
+        has_ended = spec.HasField("ends_at") and spec.ends_at <= clock.time_us()
+    if before is None and has_ended:
+        return ScheduleChange(spec.id, "keep", "it has no fire time left, so it is not created")
     if before is None or (isinstance(after, t.Task) and after.incarnation != before.incarnation):
         return ScheduleChange(spec.id, "create")
     old, new = _definition(before), _definition(after)

@@ -36,6 +36,9 @@ async def declare(words: Words, spec: t.TaskSpec) -> t.Task:
     try:
         accepted = await words._call("SubmitTask", w.SubmitTaskRequest(task=spec), w.SubmitTaskResponse)
     except Conflict as error:
+        if error.reason == "TERMINAL" and not found:
+            # Its fire times have passed. It may have run on another cluster, or have left this one's history.
+            return _ended(spec, t.TASK_STATUS_SKIPPED)
         if error.reason != "ID_CONFLICT":
             raise
     else:
@@ -45,7 +48,7 @@ async def declare(words: Words, spec: t.TaskSpec) -> t.Task:
         if not found and accepted.status == t.TASK_STATUS_CANCELLED:
             raise cancelled(spec.id)
         if not found and accepted.status in _COMPLETED:
-            return t.Task(id=spec.id, type=spec.type, status=accepted.status, queue=spec.queue or "default")
+            return _ended(spec, accepted.status)
     # Another process may have created it first, with another spec.
     task = await _update(words, spec)
     if task is None:
@@ -55,6 +58,11 @@ async def declare(words: Words, spec: t.TaskSpec) -> t.Task:
             f"run `dtask task delete {spec.id}` or use another id",
         )
     return task
+
+
+def _ended(spec: t.TaskSpec, status: t.TaskStatus) -> t.Task:
+    """Describes an ended schedule that the cluster does not store."""
+    return t.Task(id=spec.id, type=spec.type, status=status, queue=spec.queue or "default")
 
 
 async def _update(words: Words, spec: t.TaskSpec) -> t.Task | None:

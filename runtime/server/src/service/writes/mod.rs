@@ -4,6 +4,7 @@ mod backfill;
 mod delayed;
 pub(super) mod edit;
 mod late_cancel;
+mod no_fire_time;
 pub(super) mod order;
 mod resend;
 mod single;
