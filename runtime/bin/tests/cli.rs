@@ -419,7 +419,16 @@ fn dev_refuses_a_default_port_that_is_in_use() {
 }
 
 #[test]
-fn import_fails_until_each_omitted_job_and_user_is_named() {
+fn worker_refuses_to_run_commands_without_a_temporary_directory() {
+    let folder = temp_dir();
+    let mut work = dtask(folder.path(), &["work", "--allow-exec", "--server", "127.0.0.1:1"]);
+    let output = work.env("TMPDIR", "/dev/null").output().expect("the binary runs");
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("set TMPDIR"), "{output:?}");
+}
+
+#[test]
+fn import_fails_until_each_omitted_job_user_and_field_is_named() {
     let cron_job = |name: &str, container: &str| {
         let pod = format!("{{spec: {{template: {{spec: {{containers: [{container}]}}}}}}}}");
         let spec = format!("{{schedule: '@daily', jobTemplate: {pod}}}");
@@ -427,10 +436,10 @@ fn import_fails_until_each_omitted_job_and_user_is_named() {
             "---\napiVersion: batch/v1\nkind: CronJob\nmetadata: {{name: {name}}}\nspec: {spec}\n"
         )
     };
-    let k8s = cron_job("a", "{name: a, command: [a], securityContext: {runAsUser: 1000}}")
+    let k8s = cron_job("a", "{name: a, command: [a], securityContext: {runAsUser: 1000}, x: 1}")
         + &cron_job("b", "{name: b, image: b}");
     let dkron = r#"[
-        {"name":"a","schedule":"@daily","executor":"shell","executor_config":{"command":"a"}},
+        {"name":"a","schedule":"@daily","executor":"shell","executor_config":{"command":"a","x":1}},
         {"name":"c","parent_job":"a","executor":"shell","executor_config":{"command":"c","su":"app"}},
         {"name":"b","schedule":"@daily","executor":"grpc"}]"#;
     let cases = [
@@ -447,7 +456,11 @@ fn import_fails_until_each_omitted_job_and_user_is_named() {
         assert_eq!(run(&import).stdout, b"", "{kind}");
         assert_fails(&[&import[..], &drop].concat(), 2, &[&format!("{job}: "), "--omit"]);
         assert_fails(&[&import[..], &omit].concat(), 2, &[&format!("--drop-user {user}")]);
-        let accepted = [&import[..], &omit, &drop].concat();
+        let mut accepted = [&import[..], &omit, &drop].concat();
+        if kind != "crontab" {
+            assert_fails(&accepted, 2, &["x of a: ", "with --drop-field x"]);
+            accepted.extend(["--drop-field", "x"]);
+        }
         let output = run(&accepted);
         assert!(output.status.success() && !output.stdout.is_empty(), "{kind}: {output:?}");
         assert_fails(&[&accepted[..], &["--omit", "a"]].concat(), 2, &["not a job that is left"]);

@@ -3,6 +3,8 @@
 
 use serde_json::{Map, Value};
 
+use super::notes::Notes;
+
 /// The unread fields of an object. Reading a field removes it. A missing field and `null` both read
 /// as the empty value, and a value of the wrong type is an error that names the field.
 #[derive(Debug)]
@@ -120,10 +122,26 @@ impl Fields {
         names.into_iter().map(|name| object.scalar(&name).map(|value| (name, value))).collect()
     }
 
-    /// Adds a note for each unread field that has a value.
-    pub(super) fn finish(self, notes: &mut Vec<String>) {
+    /// Reports each unread field that has a value. It needs `--drop-field` unless it is among the
+    /// `harmless` ones, because an unknown field may change the job's outcome.
+    pub(super) fn finish(self, harmless: &[&str], notes: &mut Notes) {
+        for (key, text) in self.left() {
+            match harmless.contains(&key) {
+                true => notes.push(text),
+                false => notes.drop_field(key, text),
+            }
+        }
+    }
+
+    /// Reports the unread fields of an object that only describes a job.
+    pub(super) fn finish_description(self, notes: &mut Notes) {
+        notes.texts.extend(self.left().map(|(_, text)| text));
+    }
+
+    /// The name of each unread field that has a value, and the note on it.
+    pub(super) fn left(&self) -> impl Iterator<Item = (&str, String)> {
         let unread = self.unread.iter().filter(|(_, value)| !is_empty(value));
-        notes.extend(unread.map(|(key, _)| format!("`{}` is not carried over", self.path(key))));
+        unread.map(|(key, _)| (key.as_str(), format!("`{}` is not carried over", self.path(key))))
     }
 }
 

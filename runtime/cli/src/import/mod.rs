@@ -8,6 +8,7 @@ pub(crate) mod fuzzing;
 mod k8s;
 mod losses;
 mod names;
+mod notes;
 mod report;
 mod schedule;
 mod secrets;

@@ -1,12 +1,13 @@
 //! The result of an import, and its two renderings: a task file for standard output and notes for
 //! standard error. Every note appears in both.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use dtask_client::api::ApiError;
 use dtask_proto::v1;
 
 use super::losses::Losses;
+use super::notes::Notes;
 use super::secrets;
 use crate::failure::Failure;
 use crate::files::{input, write};
@@ -33,7 +34,7 @@ pub(super) struct Entry {
     /// The user's own comments on the job.
     pub comments: Vec<String>,
     /// Fields that are not carried over, and differences in behavior.
-    pub notes: Vec<String>,
+    pub notes: Notes,
     pub paused: bool,
     /// The users that the job runs as, which DTask cannot carry over.
     pub users: Vec<String>,
@@ -53,7 +54,7 @@ impl Entry {
         match &self.task {
             Ok(task) => {
                 let steps = task.steps.iter().map(|step| step.payload.len());
-                let notes = self.notes.iter().map(String::len);
+                let notes = self.notes.texts.iter().map(String::len);
                 task.payload.len() + steps.chain(notes).sum::<usize>()
             }
             Err(reason) => reason.len(),
@@ -123,11 +124,15 @@ impl Report {
             let label = match converted {
                 Ok((task, document)) => {
                     losses.users.extend(entry.users);
+                    for (field, note) in entry.notes.dropped {
+                        let first = (note, BTreeSet::new());
+                        losses.fields.entry(field).or_insert(first).1.insert(task.id.clone());
+                    }
                     found.extend(secrets::in_task(&task));
                     // A blank line before `---` would extend a block scalar that ends a document.
                     tasks += "---\n";
                     tasks += &comment(&comments);
-                    for note in entry.notes {
+                    for note in entry.notes.texts {
                         tasks += &comment(&format!("Note: {note}"));
                         notes.add(&task.id, note);
                     }
@@ -259,6 +264,7 @@ impl Grouped {
 pub(super) struct Imported {
     pub file: String,
     pub stderr: String,
+    pub losses: Losses,
     /// The documents of the task file.
     pub tasks: Vec<serde_json::Value>,
 }
@@ -270,7 +276,7 @@ impl Imported {
     pub(super) fn new(report: Result<Report, Failure>) -> Self {
         use crate::files::{SourceFile, read};
 
-        let (Rendered { file, messages }, _) =
+        let (Rendered { file, messages }, losses) =
             report.and_then(Report::render).expect("a valid input");
         let source = SourceFile { name: "imported.yaml".to_owned(), text: file.clone() };
         if let Err(failure) = read::tasks(&[source]) {
@@ -278,11 +284,16 @@ impl Imported {
         }
         let documents = input::yaml_documents(&file).expect("YAML");
         let tasks = documents.into_iter().map(|it| it.value).filter(|value| !value.is_null());
-        Self { tasks: tasks.collect(), file, stderr: messages.join("\n") }
+        Self { tasks: tasks.collect(), file, stderr: messages.join("\n"), losses }
     }
 
     pub(super) fn ids(&self) -> Vec<&str> {
         self.tasks.iter().filter_map(|task| task["id"].as_str()).collect()
+    }
+
+    /// The names that `--drop-field` must be given.
+    pub(super) fn dropped(&self) -> Vec<&str> {
+        self.losses.fields.keys().map(String::as_str).collect()
     }
 
     #[track_caller]

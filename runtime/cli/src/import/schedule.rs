@@ -44,7 +44,7 @@ pub(super) fn vixie(
     } else if before != after {
         notes.push(long_step_note(&before, &after));
     }
-    note_extensions(day, weekday, notes);
+    refuse_extensions(day, weekday)?;
     Ok(after)
 }
 
@@ -116,7 +116,7 @@ fn robfig_fields(schedule: &str, count: usize, notes: &mut Vec<String>) -> Resul
             fields[index] = fields[index].replace('*', &format!("{low}-{high}"));
         }
     }
-    note_extensions(&fields[DAY_OF_MONTH], &fields[DAY_OF_WEEK], notes);
+    refuse_extensions(&fields[DAY_OF_MONTH], &fields[DAY_OF_WEEK])?;
     let translated = fields[first..].join(" ");
     if has_long_step {
         notes.push(long_step_note(schedule, &translated));
@@ -158,15 +158,16 @@ fn random_value(term: &str, index: usize, seed: &str) -> Option<String> {
     Some((u64::from(low) + xxh3_64(format!("{index} {seed}").as_bytes()) % choices).to_string())
 }
 
-/// Notes Quartz syntax, which DTask accepts and neither dialect does.
-fn note_extensions(day: &str, weekday: &str, notes: &mut Vec<String>) {
+/// Refuses Quartz syntax. DTask accepts it and neither dialect does, so the job would run on days on
+/// which it never has.
+fn refuse_extensions(day: &str, weekday: &str) -> Result<(), String> {
     if day.contains(['L', 'l', 'W', 'w', '?']) || weekday.contains(['L', 'l', '#', '?']) {
-        notes.push(
-            "the old scheduler does not support `L`, `W`, `#` or `?` here, but DTask does, so the \
-             job may now run on other days. Check it with `dtask cron explain`"
-                .to_owned(),
-        );
+        return Err(format!(
+            "the old scheduler does not support `L`, `W`, `#` or `?` in the day fields `{day}` and \
+             `{weekday}`, so its days are unknown. Import a plain schedule, and then edit `cron_expr`"
+        ));
     }
+    Ok(())
 }
 
 fn parse(expression: &str) -> Result<CronExpression, String> {
@@ -239,6 +240,18 @@ mod tests {
             let task = robfig(given, 5, "UTC", &mut vec![]).expect(given);
             assert_eq!(task.cron_expr, expected);
         }
+    }
+
+    #[test]
+    fn syntax_that_only_dtask_accepts_is_refused() {
+        for text in ["0 9 L * *", "0 9 15W * *", "0 9 * * 5L", "0 9 * * 1#2", "0 9 ? * 2"] {
+            let fields = Vec::from_iter(text.split(' '));
+            let is_refused = |error: String| error.contains("does not support");
+            assert!(vixie(&fields, "", &mut vec![]).is_err_and(is_refused), "{text}");
+            let translated = robfig(text, 5, "UTC", &mut vec![]);
+            assert_eq!(translated.is_err_and(is_refused), !text.contains('?'), "{text}");
+        }
+        assert!(vixie(&["0", "9", "*", "JUL", "WED"], "", &mut vec![]).is_ok());
     }
 
     #[test]

@@ -103,7 +103,7 @@ pub(super) fn assign<'a>(
         }
         task.id = derive(identity, "");
         if uses[&task.id] == 1 && !taken.contains(&task.id) {
-            notes.extend(identity.is_fully_named.then(|| format!(
+            notes.texts.extend(identity.is_fully_named.then(|| format!(
                 "another job is also named {}, so the id has a hash of the command. If you applied this \
                  entry under that name before, pass --keep-ids or apply with --prune",
                 identity.name

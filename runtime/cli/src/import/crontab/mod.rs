@@ -14,6 +14,7 @@ use dtask_proto::v1;
 use serde_json::{Map, Value, json};
 
 use self::line::Job;
+use super::notes::Notes;
 use super::report::{Entry, MISFIRE_NOTE, Report};
 use super::{schedule, shell};
 use crate::failure::Failure;
@@ -110,6 +111,7 @@ pub(super) fn import(text: &str, options: &Options<'_>) -> Result<Report, Failur
         };
         identities.push(identity);
         let entry = Entry::new(format!("line {number}"), task);
+        let notes = Notes { texts: notes, ..Notes::default() };
         report.push(Entry { source: line.to_owned(), comments, notes, users, ..entry })?;
     }
     if let Some(number) = first_invalid.filter(|_| !has_job) {

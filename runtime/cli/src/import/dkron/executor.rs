@@ -8,6 +8,7 @@ use dtask_proto::v1;
 use serde_json::{Map, Value, json};
 
 use crate::import::fields::Fields;
+use crate::import::notes::Notes;
 use crate::import::schedule;
 
 /// The default timeout of Dkron's `http` executor, in seconds.
@@ -18,7 +19,7 @@ pub(super) fn read(
     job: &mut Fields,
     name: &str,
     task: &mut v1::TaskSpec,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<(), String> {
     let mut config = job.object("executor_config")?;
     let (kind, payload, timeout) = match job.text("executor")?.as_str() {
@@ -42,14 +43,14 @@ pub(super) fn read(
             ));
         }
     };
-    config.finish(notes);
+    config.finish(&["mem_limit", "debug"], notes);
     kind.clone_into(&mut task.r#type);
     task.payload = payload.to_string().into();
     task.timeout = Some(timeout).filter(|timeout| *timeout > 0);
     Ok(())
 }
 
-fn command(config: &mut Fields, name: &str, notes: &mut Vec<String>) -> Result<Value, String> {
+fn command(config: &mut Fields, name: &str, notes: &mut Notes) -> Result<Value, String> {
     let command = config.text("command")?;
     if command.trim().is_empty() {
         return Err("`executor_config.command` is missing".to_owned());
@@ -91,7 +92,7 @@ fn command(config: &mut Fields, name: &str, notes: &mut Vec<String>) -> Result<V
 
 /// Splits a command into arguments as Dkron does without a shell: quotes and backslashes apply,
 /// nothing is expanded, and the first unquoted shell operator ends the command.
-fn split_words(command: &str, notes: &mut Vec<String>) -> Result<Vec<String>, String> {
+fn split_words(command: &str, notes: &mut Notes) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
@@ -129,7 +130,7 @@ fn split_words(command: &str, notes: &mut Vec<String>) -> Result<Vec<String>, St
     }
 }
 
-fn request(config: &mut Fields, notes: &mut Vec<String>) -> Result<Value, String> {
+fn request(config: &mut Fields, notes: &mut Notes) -> Result<Value, String> {
     let (mut url, method) = (config.text("url")?, config.text("method")?);
     if url.is_empty() || method.is_empty() {
         return Err("the http executor needs `url` and `method` in `executor_config`".to_owned());
@@ -171,11 +172,16 @@ fn request(config: &mut Fields, notes: &mut Vec<String>) -> Result<Value, String
         false => payload["expect_status"] = statuses.into(),
     }
     if !config.text("expectBody")?.is_empty() {
-        notes.push(
+        notes.drop_field("expectBody",
             "`executor_config.expectBody` is not carried over: only the status decides whether the \
              request succeeded"
                 .to_owned(),
         );
+    }
+    if config.flag("tlsNoVerifyPeer")? {
+        let text =
+            "`executor_config.tlsNoVerifyPeer` is not carried over: certificates are verified";
+        notes.drop_field("tlsNoVerifyPeer", text.to_owned());
     }
     notes.push(
         "an `http` task needs a worker with `--allow-http URL-PREFIX`, and does not retry most 4xx \
@@ -186,7 +192,7 @@ fn request(config: &mut Fields, notes: &mut Vec<String>) -> Result<Value, String
 }
 
 /// Reads `headers`: a JSON list of `Name: value` strings, itself stored in a string.
-fn headers(config: &mut Fields, notes: &mut Vec<String>) -> Result<Map<String, Value>, String> {
+fn headers(config: &mut Fields, notes: &mut Notes) -> Result<Map<String, Value>, String> {
     let invalid = r#"`executor_config.headers` must be a JSON list of "Name: value" strings"#;
     let lines: Vec<String> = match config.take("headers") {
         Value::Null => Vec::new(),
@@ -200,7 +206,8 @@ fn headers(config: &mut Fields, notes: &mut Vec<String>) -> Result<Map<String, V
         let (name, value) = (name.trim(), value.trim());
         let probe = json!({"url": "http://localhost/", "headers": {name: value}});
         if let Err(reason) = http::parse(probe.to_string().as_bytes()) {
-            notes.push(format!("the header {name} is not carried over: {reason}"));
+            let text = format!("the header {name} is not carried over: {reason}");
+            notes.drop_field(&format!("headers.{name}"), text);
             continue;
         }
         if value.contains(':') {

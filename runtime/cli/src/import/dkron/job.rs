@@ -11,7 +11,15 @@ use dtask_server::convert::spec::new_task;
 
 use super::{STATUS_FIELDS, executor};
 use crate::import::fields::Fields;
+use crate::import::notes::Notes;
 use crate::import::{names, report, schedule};
+
+/// The fields that only describe a job or forward its output. A step does not read the first 5.
+const HARMLESS: [&str; 6] =
+    ["displayname", "owner", "owner_email", "metadata", "timezone", "processors"];
+
+const ALL_NODES: &str = "Dkron ran the job on every matching node, but the task runs on one worker. \
+    A task with `broadcast: true` runs on all";
 
 /// A job that can be carried over.
 #[derive(Debug)]
@@ -21,7 +29,7 @@ pub(super) struct Job {
     pub disabled: bool,
     /// The job as a task. It has no schedule if the job has a parent.
     pub task: v1::TaskSpec,
-    pub notes: Vec<String>,
+    pub notes: Notes,
 }
 
 /// The period in which Dkron runs a job, in microseconds since the epoch.
@@ -70,7 +78,7 @@ impl Job {
         job.read_node_tags(&mut fields)?;
         for dependent in fields.texts("dependent_jobs")? {
             if parents.get(dependent.as_str()) != Some(&job.name.as_str()) {
-                job.notes.push(format!(
+                job.notes.drop_field("dependent_jobs", format!(
                     "`dependent_jobs` lists {dependent}, which is not carried over as a step: the \
                      input has no such job with this `parent_job`"
                 ));
@@ -81,7 +89,7 @@ impl Job {
             job.notes.push("`id` is not carried over: Dkron identifies a job by `name`".to_owned());
         }
         fields.skip(&STATUS_FIELDS);
-        fields.finish(&mut job.notes);
+        fields.finish(&HARMLESS, &mut job.notes);
         new_task(job.task.clone(), String::new).map_err(report::describe)?;
         Ok(job)
     }
@@ -104,7 +112,8 @@ impl Job {
             return Err("it is `ephemeral`, and a step cannot be limited to one run".to_owned());
         }
         if window.expires_at.is_some() {
-            self.notes.push("`expires_at` is not carried over: a step has no end date".to_owned());
+            let text = "`expires_at` is not carried over: a step has no end date";
+            self.notes.drop_field("expires_at", text.to_owned());
         }
         if !matches!(fields.text("schedule")?.as_str(), "" | "@manually") {
             self.notes.push(
@@ -135,10 +144,11 @@ impl Job {
         let applies = !job_zone.is_empty() && !text.starts_with('@');
         let zone = inline_zone.or(applies.then_some(job_zone.as_str()));
         let zone = zone.filter(|zone| *zone != "Local").unwrap_or(server_zone);
+        let notes = &mut self.notes.texts;
         self.task = match text.strip_prefix("@at ") {
             Some(at) => v1::TaskSpec { at: Some(moment::parse(at.trim())?), ..Default::default() },
-            None if text == "@minutely" => schedule::robfig("* * * * *", 5, zone, &mut self.notes)?,
-            None => schedule::robfig(&resolve_hash(text, &self.name), 6, zone, &mut self.notes)?,
+            None if text == "@minutely" => schedule::robfig("* * * * *", 5, zone, notes)?,
+            None => schedule::robfig(&resolve_hash(text, &self.name), 6, zone, notes)?,
         };
         if !job_zone.is_empty() && job_zone != "Local" && job_zone != self.task.timezone {
             let reason = match inline_zone {
@@ -197,9 +207,9 @@ impl Job {
     fn read_description(&mut self, fields: &mut Fields) -> Result<(), String> {
         let (id, display_name) = (names::id(&self.name), fields.text("displayname")?);
         if !display_name.is_empty() {
-            names::set_name(&mut self.task, &display_name, &mut self.notes);
+            names::set_name(&mut self.task, &display_name, &mut self.notes.texts);
         } else if id != self.name {
-            names::set_name(&mut self.task, &self.name, &mut self.notes);
+            names::set_name(&mut self.task, &self.name, &mut self.notes.texts);
         }
         // DTask's `owner` decides which `dtask apply --owner` may change a task, so it stays unset.
         let mut tags = Vec::new();
@@ -211,7 +221,7 @@ impl Job {
             }
         }
         tags.extend(fields.pairs("metadata")?);
-        names::add_tags(&mut self.task, tags, &mut self.notes);
+        names::add_tags(&mut self.task, tags, &mut self.notes.texts);
         Ok(())
     }
 
@@ -231,17 +241,21 @@ impl Job {
             self.task.require.insert(name, label.to_owned());
         }
         match nodes {
-            0 => return Err("the job's `tags` select 0 nodes or have an invalid node count, so Dkron never \
-                 runs it; correct the count and import again".into()),
-            1 => {}
-            usize::MAX => self.notes.push(
-                "Dkron ran the job on every matching node, but the task runs on one worker. A task \
-                 with `broadcast: true` runs on all"
-                    .to_owned(),
+            0 => return Err(
+                "the job's `tags` select 0 nodes or have an invalid node count, so Dkron never \
+                 runs it; correct the count and import again"
+                    .into(),
             ),
-            _ => self.notes.push(format!(
-                "the node count in `tags` ({nodes}) is not carried over: the task runs on one worker"
-            )),
+            1 => {}
+            // Dkron's default says nothing about whether the job needs more than one node.
+            usize::MAX if self.task.require.is_empty() => self.notes.push(ALL_NODES.to_owned()),
+            usize::MAX => self.notes.drop_field("node-count", ALL_NODES.to_owned()),
+            _ => {
+                let text = format!(
+                    "the node count in `tags` ({nodes}) is not carried over: the task runs on one worker"
+                );
+                self.notes.drop_field("node-count", text);
+            }
         }
         Ok(())
     }

@@ -160,7 +160,7 @@ fn combine(entry: &mut Entry, mut root: Job, descendants: Vec<Job>) {
     let mut steps = vec![take_step(&mut root)];
     for mut job in descendants {
         let step = take_step(&mut job);
-        entry.notes.extend(job.notes.iter().map(|note| format!("step {}: {note}", step.name)));
+        entry.notes.add_step(&step.name, job.notes);
         steps.push(step);
     }
     entry.task = Ok(v1::TaskSpec { steps, ..root.task });

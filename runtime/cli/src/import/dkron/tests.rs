@@ -44,6 +44,7 @@ fn job_becomes_a_task_with_the_behavior_of_dkron() {
     });
     assert_eq!(imported.tasks, [expected]);
     imported.assert_reports(&["--label role=web", "notify: {missed: URL}"]);
+    assert!(imported.dropped().is_empty());
 }
 
 #[test]
@@ -116,6 +117,23 @@ fn every_field_that_is_not_carried_over_is_reported() {
 }
 
 #[test]
+fn field_that_can_change_the_outcome_must_be_named() {
+    let config = json!({"command": "a", "mem_limit": "1GB", "allowed_exitcodes": "3"});
+    let imported = run(&[
+        job("a", "@daily", json!({"executor_config": config, "processors": {"log": {}}})),
+        job(
+            "b",
+            "",
+            json!({"parent_job": "a", "owner": "ann", "expires_at": "2031-07-01T00:00:00Z"}),
+        ),
+        job("c", "@daily", json!({"tags": {"role": "web"}, "dependent_jobs": ["x"]})),
+        job("left-out", "@manually", json!({"new_field": 1})),
+    ]);
+    let expected = ["allowed_exitcodes", "dependent_jobs", "expires_at", "node-count"];
+    assert_eq!(imported.dropped(), expected);
+}
+
+#[test]
 fn http_executor_becomes_an_http_task() {
     let config = json!({
         "method": "POST", "url": "https://ann:s3%40cret@shop.example/a", "body": "a=1",
@@ -133,6 +151,7 @@ fn http_executor_becomes_an_http_task() {
     assert_eq!(request.headers["x-shop"], "7");
     assert_eq!(request.expect_status, [200, 302]);
     imported.assert_reports(&["expectBody", "the header Host", "the header Authorization seems"]);
+    assert_eq!(imported.dropped(), ["expectBody", "headers.Host"]);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use dtask_proto::v1;
 use serde_json::{Map, Value};
 
 use super::fields::{self, Fields};
+use super::notes::Notes;
 use super::report::{self, Entry, Report};
 use super::{names, schedule};
 use crate::failure::Failure;
@@ -36,6 +37,17 @@ const STATUS_NOTE: &str = "fields that the API server maintains are not carried 
     `uid`, `resourceVersion`, `generation`, `creationTimestamp`, `selfLink` and `managedFields`";
 const SERVER_METADATA: [&str; 6] =
     ["uid", "resourceVersion", "generation", "creationTimestamp", "selfLink", "managedFields"];
+
+/// The fields of a CronJob and of its Job that only tell Kubernetes how to manage its own objects.
+const HARMLESS: [&str; 7] = [
+    "successfulJobsHistoryLimit",
+    "failedJobsHistoryLimit",
+    "ttlSecondsAfterFinished",
+    "podReplacementPolicy",
+    "selector",
+    "manualSelector",
+    "managedBy",
+];
 
 const HINT: &str = "pass CronJob manifests, or the output of `kubectl get cronjobs -A -o yaml`";
 
@@ -65,7 +77,8 @@ pub(super) fn import(
 ) -> Result<Report, Failure> {
     let documents = documents(text)?;
     let error = fields::api_error(documents.iter().map(|document| &document.value));
-    let repeats = repeated_keys(&documents);
+    let mut hidden = Vec::new();
+    let repeats = repeated_keys(&documents, &mut hidden);
     let mut found = InputObjects::default();
     for document in documents {
         found.add(document.value, "");
@@ -82,6 +95,7 @@ pub(super) fn import(
     let place = if options.docker { DOCKER_NOTE } else { WORKER_NOTE };
     let mut report = Report::new(HEADER, &[&format!("{place}. {LIMITS_NOTE}"), STATUS_NOTE]);
     report.notes.extend(repeats);
+    report.losses.jobs = hidden;
     if !found.others.is_empty() {
         let others = found.others.join(", ");
         report.notes.push(format!("objects other than CronJobs are not carried over: {others}"));
@@ -95,7 +109,7 @@ pub(super) fn import(
         };
         let source = text("spec", "schedule").map(|it| format!("schedule: {it}"));
         let users = object.get("spec").map(users_of).unwrap_or_default();
-        let (mut notes, mut paused) = (Vec::new(), false);
+        let (mut notes, mut paused) = (Notes::default(), false);
         let task = convert(Fields::new(object), timezone, options, &mut paused, &mut notes);
         let source = source.unwrap_or_default();
         report.push(Entry { source, notes, paused, users, ..Entry::new(label, task) })?;
@@ -131,8 +145,8 @@ fn documents(text: &str) -> Result<Vec<Foreign>, Failure> {
     })
 }
 
-/// A note for each document with repeated keys.
-fn repeated_keys(documents: &[Foreign]) -> Vec<String> {
+/// A note for each document with repeated keys. Adds those that hide an object to `hidden`.
+fn repeated_keys(documents: &[Foreign], hidden: &mut Vec<(String, String)>) -> Vec<String> {
     let mut notes = Vec::new();
     for (number, Foreign { value, repeated }) in (1_usize..).zip(documents) {
         let paths = repeated.iter().map(|path| path.strip_prefix('.').unwrap_or(path));
@@ -145,6 +159,9 @@ fn repeated_keys(documents: &[Foreign]) -> Vec<String> {
             true => "a `---` seems to be missing, so only its last object is read",
             false => "the last value is used, as in kubectl",
         };
+        if paths.contains("kind") {
+            hidden.push((format!("document {number}"), effect.to_owned()));
+        }
         let (name, paths) = (name.unwrap_or_default(), Vec::from_iter(paths).join("`, `"));
         notes.push(format!("document {number}{name} has `{paths}` more than once; {effect}"));
     }
@@ -195,7 +212,7 @@ fn convert(
     default_zone: &str,
     options: ContainerOptions,
     paused: &mut bool,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<v1::TaskSpec, String> {
     cron_job.skip(&["apiVersion", "kind", "status"]);
     let mut spec = cron_job.object("spec")?;
@@ -244,18 +261,28 @@ fn convert(
         match job.number(key)? {
             None | Some(1) => {}
             Some(0) => return Err(format!("`{}` is 0, so no pod ever runs", job.path(key))),
-            Some(count) => notes.push(format!(
-                "`{}` ({count}) is not carried over: each run executes the command once",
-                job.path(key)
-            )),
+            Some(count) => notes.drop_field(
+                key,
+                format!(
+                    "`{}` ({count}) is not carried over: each run executes the command once",
+                    job.path(key)
+                ),
+            ),
         }
+    }
+    if job.flag("suspend")? {
+        return Err(format!("`{}` is true, so no pod ever runs", job.path("suspend")));
+    }
+    if !matches!(job.text("completionMode")?.as_str(), "" | "NonIndexed") {
+        let text = "`completionMode` is not carried over: the command gets no index";
+        notes.drop_field("completionMode", text.to_owned());
     }
     let mut pod = template_spec(job.object("template")?, notes)?;
     // A pod's own deadline limits one attempt. Without it, the Job's replaces the default of 24h.
     task.timeout = millis(&mut pod, "activeDeadlineSeconds")?.or(task.deadline);
     pod::read(pod, options, &mut task, notes)?;
     for fields in [job, spec, cron_job] {
-        fields.finish(notes);
+        fields.finish(&HARMLESS, notes);
     }
     Ok(task)
 }
@@ -263,7 +290,7 @@ fn convert(
 fn read_schedule(
     spec: &mut Fields,
     default_zone: &str,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<v1::TaskSpec, String> {
     let (text, field_zone) = (spec.text("schedule")?, spec.text("timeZone")?);
     let (inline_zone, text) = schedule::split_zone(&text);
@@ -279,7 +306,7 @@ fn read_schedule(
         ));
     }
     let zone = inline_zone.or(field_zone);
-    let task = schedule::robfig(text, 5, zone.unwrap_or(default_zone), notes)?;
+    let task = schedule::robfig(text, 5, zone.unwrap_or(default_zone), &mut notes.texts)?;
     match (task.every, zone) {
         (Some(_), Some(_)) => notes.push("`timeZone` is not carried over: @every has no zone".into()),
         (None, None) => notes.push(format!(
@@ -294,7 +321,7 @@ fn read_schedule(
 fn read_metadata(
     mut metadata: Fields,
     task: &mut v1::TaskSpec,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<(), String> {
     let (name, namespace) = (metadata.text("name")?, metadata.text("namespace")?);
     if name.is_empty() {
@@ -307,22 +334,22 @@ fn read_metadata(
     };
     task.id = names::id(&full_name);
     if task.id != full_name {
-        names::set_name(task, &full_name, notes);
+        names::set_name(task, &full_name, &mut notes.texts);
     }
     let namespace = (!namespace.is_empty()).then(|| ("namespace".to_owned(), namespace));
-    names::add_tags(task, namespace.into_iter().chain(metadata.pairs("labels")?), notes);
+    names::add_tags(task, namespace.into_iter().chain(metadata.pairs("labels")?), &mut notes.texts);
     metadata.skip(&SERVER_METADATA);
-    metadata.finish(notes);
+    metadata.finish_description(notes);
     Ok(())
 }
 
 /// The `spec` of a Job or pod template. Its other fields are reported as not carried over.
-fn template_spec(mut template: Fields, notes: &mut Vec<String>) -> Result<Fields, String> {
+fn template_spec(mut template: Fields, notes: &mut Notes) -> Result<Fields, String> {
     let spec = template.object("spec")?;
     let mut metadata = template.object("metadata")?;
     metadata.skip(&SERVER_METADATA);
-    metadata.finish(notes);
-    template.finish(notes);
+    metadata.finish_description(notes);
+    template.finish(&[], notes);
     Ok(spec)
 }
 

@@ -11,13 +11,42 @@ use super::docker::{self, DockerRun};
 use super::variables::Variables;
 use crate::import::fields::Fields;
 use crate::import::names;
+use crate::import::notes::Notes;
+
+/// The fields of a pod that do not change what its command does. A volume matters only if it is
+/// mounted.
+const HARMLESS_IN_POD: [&str; 13] = [
+    "volumes",
+    "schedulerName",
+    "dnsPolicy",
+    "terminationGracePeriodSeconds",
+    "tolerations",
+    "priority",
+    "priorityClassName",
+    "preemptionPolicy",
+    "topologySpreadConstraints",
+    "imagePullSecrets",
+    "enableServiceLinks",
+    "automountServiceAccountToken",
+    "resources",
+];
+/// The same for a container.
+const HARMLESS_IN_CONTAINER: [&str; 7] = [
+    "imagePullPolicy",
+    "resources",
+    "resizePolicy",
+    "ports",
+    "readinessProbe",
+    "terminationMessagePath",
+    "terminationMessagePolicy",
+];
 
 /// Sets the task's payload or steps, or returns why the CronJob cannot be carried over.
 pub(super) fn read(
     mut pod: Fields,
     options: ContainerOptions,
     task: &mut v1::TaskSpec,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<(), String> {
     let mut steps: Vec<v1::Step> = Vec::new();
     let mut budget = PAYLOAD_BYTES_MAX;
@@ -25,7 +54,8 @@ pub(super) fn read(
     for mut container in pod.objects("initContainers")? {
         if container.text("restartPolicy")? == "Always" {
             let name = container.text("name")?;
-            notes.push(format!("the sidecar container {name} is not carried over"));
+            notes
+                .drop_field("sidecar", format!("the sidecar container {name} is not carried over"));
             continue;
         }
         let step = read_container(container, options, after, &mut budget, notes)?;
@@ -42,9 +72,11 @@ pub(super) fn read(
     // Under both valid policies, `backoffLimit` decides how often a failure is retried.
     match pod.text("restartPolicy")?.as_str() {
         "" | "Never" | "OnFailure" => {}
-        other => notes.push(format!("`restartPolicy: {other}` is not carried over")),
+        other => notes
+            .drop_field("restartPolicy", format!("`restartPolicy: {other}` is not carried over")),
     }
-    pod.finish(notes);
+    read_security(&mut pod, notes)?;
+    pod.finish(&HARMLESS_IN_POD, notes);
     if let [step] = &steps[..] {
         (task.r#type, task.payload) = (step.r#type.clone(), step.payload.clone());
         return Ok(());
@@ -64,7 +96,7 @@ fn read_container(
     options: ContainerOptions,
     after: Vec<String>,
     budget: &mut usize,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<v1::Step, String> {
     let (name, image) = (container.text("name")?, container.text("image")?);
     let (command, args) = (container.texts("command")?, container.texts("args")?);
@@ -89,7 +121,8 @@ fn read_container(
     let argv = [command, args].concat();
     let docker = DockerRun { image: &image, directory: &directory, has_command };
     let variables = read_variables(&mut container, options, budget, notes)?;
-    let (argv, env) = variables.command(&argv, options.docker.then_some(docker), notes)?;
+    let (argv, env) =
+        variables.command(&argv, options.docker.then_some(docker), &mut notes.texts)?;
     let mut payload = json!({ "argv": argv });
     if !env.is_empty() {
         payload["env"] = env.into();
@@ -100,12 +133,12 @@ fn read_container(
     for mut mount in container.objects("volumeMounts")? {
         let (volume, path) = (mount.text("name")?, mount.text("mountPath")?);
         let owner = if options.docker { "image" } else { "worker" };
-        notes.push(format!(
-            "`volumeMounts` is not carried over: {path} is the {owner}'s own path, not the volume \
+        notes.drop_field("volumeMounts", format!("`volumeMounts` is not carried over: {path} is the {owner}'s own path, not the volume \
              {volume}"
         ));
     }
-    container.finish(notes);
+    read_security(&mut container, notes)?;
+    container.finish(&HARMLESS_IN_CONTAINER, notes);
     Ok(v1::Step {
         name: names::step(&name),
         after,
@@ -113,6 +146,17 @@ fn read_container(
         payload: payload.to_string().into(),
         ..v1::Step::default()
     })
+}
+
+/// Reports the `securityContext` of a pod or container. Its user needs `--drop-user` instead.
+fn read_security(owner: &mut Fields, notes: &mut Notes) -> Result<(), String> {
+    for (key, text) in owner.object("securityContext")?.left() {
+        match key {
+            "runAsUser" => notes.push(text),
+            _ => notes.drop_field("securityContext", text),
+        }
+    }
+    Ok(())
 }
 
 /// The note for a container whose `args` become its command, or why they do not.
@@ -141,7 +185,7 @@ fn read_variables<'a>(
     container: &mut Fields,
     options: ContainerOptions,
     budget: &'a mut usize,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<Variables<'a>, String> {
     let sources = container.take("envFrom");
     let sources = match &sources {
@@ -150,8 +194,7 @@ fn read_variables<'a>(
         _ => return Err(format!("`{}` must be a list", container.path("envFrom"))),
     };
     for source in sources {
-        notes.push(format!(
-            "`envFrom` ({}) is not carried over: set its variables on the worker and name each in \
+        notes.drop_field("envFrom", format!("`envFrom` ({}) is not carried over: set its variables on the worker and name each in \
              `dtask work --pass-env`{}",
             describe_source(source),
             if options.docker { " and in `docker run --env`" } else { "" }
@@ -165,15 +208,14 @@ fn read_variables<'a>(
         if source.is_null() || !value.is_empty() {
             variables.define(name, &value)?;
         } else {
-            notes.push(format!(
-                "`valueFrom` of the variable {name} ({}) is not carried over: set it on the worker \
+            notes.drop_field("valueFrom", format!("`valueFrom` of the variable {name} ({}) is not carried over: set it on the worker \
                  and pass `dtask work {}`",
                 describe_source(&source),
                 shell_option("--pass-env", &name)
             ));
             variables.define_external(name)?;
         }
-        variable.finish(notes);
+        variable.finish(&[], notes);
     }
     Ok(variables)
 }

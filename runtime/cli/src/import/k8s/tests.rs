@@ -90,6 +90,38 @@ fn every_field_that_is_not_carried_over_is_reported() {
 }
 
 #[test]
+fn field_that_can_change_the_outcome_must_be_named() {
+    assert_eq!(run(REPORT).dropped(), ["newField", "parallelism", "valueFrom", "volumeMounts"]);
+    let mut main = container("main");
+    main["envFrom"] = json!([{"secretRef": {"name": "database"}}]);
+    let pod = json!({
+        "containers": [main], "initContainers": [{"name": "proxy", "restartPolicy": "Always"}],
+        "nodeSelector": {"disk": "ssd"}, "securityContext": {"runAsUser": 7, "runAsGroup": 7},
+    });
+    let imported = run(&cron_job("a", pod).to_string());
+    assert_eq!(imported.dropped(), ["envFrom", "nodeSelector", "securityContext", "sidecar"]);
+}
+
+#[test]
+fn defaults_that_the_api_server_adds_need_no_option() {
+    let main = json!({
+        "name": "main", "image": "busybox", "command": ["date"], "imagePullPolicy": "Always",
+        "resources": {}, "terminationMessagePath": "/dev/log", "terminationMessagePolicy": "File",
+    });
+    let pod = json!({
+        "containers": [main], "dnsPolicy": "ClusterFirst", "restartPolicy": "OnFailure",
+        "schedulerName": "default", "securityContext": {}, "terminationGracePeriodSeconds": 30,
+    });
+    let mut job = cron_job("a", pod);
+    job["metadata"]["annotations"] = json!({"applied": "{}"});
+    job["spec"]["failedJobsHistoryLimit"] = 1.into();
+    job["spec"]["jobTemplate"]["spec"]["completionMode"] = "NonIndexed".into();
+    job["spec"]["jobTemplate"]["spec"]["suspend"] = false.into();
+    let imported = run(&job.to_string());
+    assert_eq!((imported.ids(), imported.dropped()), (vec!["a"], vec![]));
+}
+
+#[test]
 fn lists_documents_and_json_give_the_same_tasks() {
     let [a, b] = ["a", "b"].map(|name| cron_job(name, json!({"containers": [container(name)]})));
     let secret = json!({"kind": "Secret", "metadata": {"name": "database"}});
@@ -199,7 +231,9 @@ fn repeated_key_takes_its_last_value_and_is_reported() {
         let path = "spec.jobTemplate.spec.template.spec.containers[0].command";
         imported.assert_reports(&[&format!("document 2 (b) has `{path}` more than once")]);
     }
-    run(&REPORT.repeat(2)).assert_reports(&["a `---` seems to be missing"]);
+    let joined = run(&REPORT.repeat(2));
+    joined.assert_reports(&["a `---` seems to be missing"]);
+    assert_eq!(joined.losses.jobs[0].0, "document 1");
     let merges = REPORT.replace("  suspend: yes\n", "  <<: {suspend: yes}\n  <<: {other: 1}\n");
     assert_eq!(run(&merges).tasks, run(REPORT).tasks);
 }
