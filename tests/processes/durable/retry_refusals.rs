@@ -87,6 +87,10 @@ fn work_that_no_compensation_covers_is_repeated_only_on_request() -> Result<()> 
     let empty = "true | dtask flow map reserve -- true";
     let pay = "dtask flow step pay -- true; false";
     let child = format!("{end} || dtask flow call pay --durable --max-retries 0 -- sh -c '{pay}'");
+    let two = "--durable -- sh -c 'dtask flow step hold -- true; dtask flow step pay -- true'";
+    let (call, both) = (format!("dtask flow call buy {two}"), &["so repeat `hold`, `pay`"][..]);
+    let nested = format!("dtask flow call outer --durable -- {call}");
+    let iteration = format!(r#"sh -c "{call}; dtask flow done""#);
     let (done, doubt) = ("`mail` has no `undo`", "`ship` may have had its effect");
     let all = "would repeat `a`, `b`, `c`, `ship`:";
     let cases = [
@@ -96,6 +100,12 @@ fn work_that_no_compensation_covers_is_repeated_only_on_request() -> Result<()> 
         ("early", format!("step a; step b; {undo}; step c; step c; {ship}"), &[all, doubt]),
         ("after", format!("step ship; {undo}; {ship}"), &["`ship#2` has no recorded outcome"]),
         ("child", format!("{undo}; step reserve; {child}"), &["so repeat `pay`"]),
+        ("wide", format!("{undo}; {call}; {end}"), both),
+        ("mapped", format!("{undo}; seq 2 | dtask flow map buy {two}; {end}"), both),
+        ("nested", format!("{undo}; {nested}; {end}"), both),
+        ("looped", format!("{undo}; dtask flow loop each --from 0 -- {iteration}; {end}"), both),
+        ("plain", format!("{undo}; dtask flow call pay -- true; {end}"), &[]),
+        ("items", format!("{undo}; seq 2 | dtask flow map pay -- true; {end}"), &[]),
         ("covered", format!("{undo}; {child}"), &[]),
         ("undone", format!("{undo}; step reserve; dtask flow undo back -- true; {ship}"), &[]),
     ];

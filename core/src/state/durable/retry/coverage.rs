@@ -8,6 +8,8 @@
 //! step reserve     covered
 //! step charge      without an undo
 //! ```
+//!
+//! The same holds inside a child: the `undo` before it covers it only if its calls have one name.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -29,12 +31,18 @@ pub(super) struct Coverage {
     /// No work has followed the latest undo. Several in a row may all belong to one call.
     pub(super) is_undo_unused: bool,
     covered: BTreeSet<Box<str>>,
+    /// The name of the first work, and whether work with another name has followed.
+    first_call: Option<Box<str>>,
+    has_other_call: bool,
 }
 
 impl Coverage {
     /// Takes each entry when it is added, and again when it is settled. `call` is the name that the
     /// function has given it, or its map or race.
     pub(super) fn add(&mut self, entry: &JournalEntry, call: &str, is_new: bool) {
+        if is_work(entry) {
+            self.has_other_call |= **self.first_call.get_or_insert_with(|| call.into()) != *call;
+        }
         if entry.kind == EntryKind::Undo {
             (self.has_undo, self.is_undo_unused) = (true, true);
         } else if is_work(entry) && !self.has_undo {
@@ -60,6 +68,11 @@ impl Coverage {
         if !self.covers(call) {
             self.in_doubt_without_undo.get_or_insert_with(|| name.into());
         }
+    }
+
+    /// Whether one `undo` can cover all work, including the step `started`.
+    pub(super) fn has_one_call(&self, started: Option<&str>) -> bool {
+        !self.has_other_call && self.first_call.as_deref().zip(started).is_none_or(|(a, b)| a == b)
     }
 
     pub(super) fn covers(&self, call: &str) -> bool {

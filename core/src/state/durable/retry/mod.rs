@@ -81,6 +81,8 @@ pub struct JournalCopy {
     /// The undos and releases that a loop has forgotten, and the rows that forgot them, by
     /// position.
     forgotten: BTreeMap<u64, CopiedRow>,
+    /// The children that a loop has forgotten, and whether an undo covers each.
+    forgotten_children: Vec<(Recorded, bool)>,
     /// The position and the name of the latest write.
     last_write: (u64, Box<str>),
     compensated: BTreeSet<Box<str>>,
@@ -106,12 +108,14 @@ pub struct JournalCopy {
     unanswered: Option<(Box<str>, Option<Token>)>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Recorded {
     entry: JournalEntry,
     /// The positions of the row that added the entry, and of its latest row.
     added: u64,
     changed: u64,
+    /// The id of a child that this run has created. The entry has it only until it is settled.
+    child_id: Bytes,
 }
 
 /// The calls that a retry makes again.
@@ -289,18 +293,28 @@ impl JournalCopy {
         // A retry from `month/3` needs the state with which that iteration starts.
         if !self.has_reached_from || loop_of_state(&entry).is_some() && from == Some(&name) {
             let added = self.entries.get(&name).map_or(position, |reset| reset.added);
-            self.entries.insert(name.clone(), Recorded { entry, added, changed: position });
+            let is_created = entry.kind == EntryKind::Child && entry.state == EntryState::Pending;
+            let child_id = if is_created { entry.value.clone() } else { Bytes::new() };
+            let recorded = Recorded { entry, added, changed: position, child_id };
+            self.entries.insert(name.clone(), recorded);
         }
         self.last_write = (position, name);
     }
 
     fn forget(&mut self, scope: &str) {
         let below = Box::from(format!("{scope}/"))..Box::from(format!("{scope}0"));
-        for (name, _) in
-            self.entries.range(below.clone()).filter(|(_, it)| is_child_in_doubt(&it.entry))
-        {
+        for (name, recorded @ Recorded { entry, .. }) in self.entries.range(below.clone()) {
             let call = durable::event_of(self.call_of(name));
-            self.coverage.add_doubt(name, call);
+            if is_child_in_doubt(entry) {
+                self.coverage.add_doubt(name, call);
+            }
+            if entry.kind == EntryKind::Child {
+                let mut child = recorded.clone();
+                if entry.state == EntryState::Succeeded {
+                    child.entry.value = Bytes::new();
+                }
+                self.forgotten_children.push((child, self.coverage.covers(call)));
+            }
         }
         let mut released = Vec::<Box<str>>::new();
         for (_, Recorded { entry, added, .. }) in self.entries.extract_if(below, |_, _| true) {

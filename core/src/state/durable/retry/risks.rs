@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::unfinished::is_work;
 use super::{JournalCopy, Recorded};
 use crate::id::RunNumber;
-use crate::spec::durable::EntryState;
+use crate::spec::durable::{EntryState, event_of};
 
 /// A call, by its full name. A plain retry is refused for each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +38,11 @@ impl JournalCopy {
     pub fn unrecorded_step(&self) -> Option<&str> {
         let (_, step) = self.open_step()?;
         (!self.entries.contains_key(&step.name)).then_some(&step.name)
+    }
+
+    /// Whether all of the run's work has one name, so that the `undo` of an ancestor can cover it.
+    pub fn has_one_call(&self) -> bool {
+        self.coverage.has_one_call(self.open_step().map(|(_, step)| event_of(&step.name)))
     }
 
     /// One call of each kind. With `is_covered`, the compensation of an ancestor covers the run, so

@@ -22,10 +22,11 @@ const RUST_FAILURE: &str = "dtask::Failure";
 pub struct RepeatedChild {
     /// The full name of its call.
     pub name: Box<str>,
-    /// Its earlier id. It is empty if the journal has none, as it can below level 4.
+    /// Its earlier id. It is empty for an item of a map that the run has reused.
     pub id: Box<str>,
     /// A compensation has run for it.
     pub is_covered: bool,
+    pub has_succeeded: bool,
     error_class: Box<str>,
 }
 
@@ -187,34 +188,34 @@ impl JournalCopy {
     }
 
     /// The children that a plain retry starts again, in a family with the root task `root`. If the
-    /// run starts over, these are all without a success, and [`Self::repeated_work`] has the rest.
+    /// run starts over, these are all that it has had.
     pub fn repeated_children(
         &self,
         root: &str,
         starts_over: bool,
     ) -> impl Iterator<Item = RepeatedChild> {
+        let repeated = self.entries.values().filter(move |it| {
+            it.entry.kind == EntryKind::Child
+                && (starts_over || self.reused(it).is_none_or(|it| it.state == EntryState::Reset))
+        });
         let repeated =
-            self.entries.values().filter(move |it| match (it.entry.kind, it.entry.state) {
-                (_, EntryState::Reset) => false,
-                (EntryKind::Child, state) if starts_over => state != EntryState::Succeeded,
-                (EntryKind::Child, _) => {
-                    self.reused(it).is_none_or(|it| it.state == EntryState::Reset)
-                }
-                _ => false,
-            });
-        repeated.map(move |Recorded { entry, .. }| {
+            repeated.map(|it| (it, self.coverage.covers(event_of(self.call_of(&it.entry.name)))));
+        let forgotten = self.forgotten_children.iter().filter(move |_| starts_over);
+        let all = repeated.chain(forgotten.map(|(it, has_undo)| (it, *has_undo)));
+        let all = all.filter(|(it, _)| it.entry.state != EntryState::Reset);
+        all.map(move |(Recorded { entry, child_id, .. }, has_undo)| {
             let id = match (entry.identity.child_number, entry.state) {
                 (0, EntryState::Failed | EntryState::Cancelled) => {
                     child_failure(&entry.value).0.into()
                 }
-                (0, _) => Box::default(),
+                (0, _) => core::str::from_utf8(child_id).unwrap_or_default().into(),
                 (number, _) => format!("{root}~child.{number}").into(),
             };
-            let has_undo = self.coverage.covers(event_of(self.call_of(&entry.name)));
             RepeatedChild {
                 name: entry.name.clone(),
                 id,
                 is_covered: has_undo && self.is_compensated(),
+                has_succeeded: entry.state == EntryState::Succeeded,
                 error_class: entry.error_class.clone(),
             }
         })

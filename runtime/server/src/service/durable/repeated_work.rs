@@ -12,6 +12,8 @@ use crate::service::Api;
 use crate::service::reads::one::optional;
 
 const CHILDREN_PER_QUERY: usize = 1_000;
+/// How many journals of successful children one retry reads, so that it is answered in time.
+const SUCCESSES_MAX: usize = 1_000;
 const UNRECORDED_STEP: &str = "may have run a step in its last request, and that step would get a \
                                new idempotency key";
 
@@ -79,7 +81,7 @@ impl Api {
         run: &JournalCopy,
     ) -> Result<Option<String>, ApiError> {
         let mut unchecked = Vec::from_iter(run.repeated_children(root, run.is_compensated()));
-        let mut done = 0;
+        let (mut done, mut successes) = (0, 0);
         while done < unchecked.len() {
             let children =
                 Vec::from_iter(unchecked[done..].iter().take(CHILDREN_PER_QUERY).cloned());
@@ -88,7 +90,8 @@ impl Api {
             let rows = self.current_history().await?.small_tasks(ids, 0).await;
             let rows = rows.map_err(|away| self.history_failed(&away))?.into_iter();
             let mut tasks = BTreeMap::from_iter(rows.map(|it| (it.id.clone(), it)));
-            for child in children {
+            // Its parent's journal has reported a success that no compensation covers.
+            for child in children.into_iter().filter(|it| it.is_covered || !it.has_succeeded) {
                 let (name, id) = (&child.name, &child.id);
                 let describe = |what: &str| Ok(Some(format!("the child `{name}` ({id}) {what}")));
                 // That query leaves out tasks with a large payload.
@@ -112,21 +115,26 @@ impl Api {
                         "may have had its effect, and would start again with a new id",
                     );
                 }
+                successes += usize::from(child.has_succeeded);
+                if successes > SUCCESSES_MAX {
+                    return describe("may repeat steps, and is one of too many to check");
+                }
                 let Some(journal) = self.journal_of_child(&task).await? else {
                     return describe("may repeat steps, and history no longer has its journal");
                 };
-                if !journal.repeated_work(child.is_covered).is_empty() {
+                let is_covered = child.is_covered && journal.has_one_call();
+                if !journal.repeated_work(is_covered).is_empty() {
                     let calls = list_calls(&journal);
                     let calls = if calls.is_empty() { "its calls" } else { &calls };
                     return describe(&format!(
                         "would start again with new idempotency keys, and so repeat {calls}"
                     ));
                 }
-                if hides_started_step(&task, &journal) && !child.is_covered {
+                if hides_started_step(&task, &journal) && !is_covered {
                     return describe(UNRECORDED_STEP);
                 }
                 unchecked.extend(journal.repeated_children(root, true).map(|mut it| {
-                    it.is_covered |= child.is_covered;
+                    it.is_covered |= is_covered;
                     it
                 }));
             }
