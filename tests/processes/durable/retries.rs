@@ -154,6 +154,26 @@ fn cancelled_run_compensates_and_its_retry_starts_again() -> Result<()> {
 }
 
 #[test]
+fn failed_compensation_of_a_second_run_can_be_retried() -> Result<()> {
+    let mut cluster = start(Cluster::new(1)?)?;
+    cluster.start_worker("w1", 2)?;
+    submit(&cluster, "order", "flow undo refund --max-retries 0 -- false; flow event go")?;
+    for retry in [Some("task retry order --all-steps"), None] {
+        until_event_wait(&cluster, "order")?;
+        run(&cluster, "task cancel order", 0)?;
+        prints(&cluster, "task wait order", 1, "compensation failed")?;
+        retry.map(|line| run(&cluster, line, 0)).transpose()?;
+    }
+    // Only the row in history has no start time for the latest run.
+    let last = cluster.until("the task has left memory", PATIENCE, |cluster| {
+        let last = json(cluster, "task get order")?["last_run"].take();
+        Ok(Some(last).filter(|it| it["started_at"].is_null()))
+    })?;
+    ensure!(last["run"] == 2 && last["finished_at"].is_string(), "{last}");
+    run(&cluster, &format!("task retry {}", child(&cluster, "order", "refund")?), 0).map(drop)
+}
+
+#[test]
 fn only_one_of_simultaneous_retries_of_a_run_and_its_compensation_is_accepted() -> Result<()> {
     let mut cluster = start(Cluster::new(3)?)?;
     cluster.start_worker("w1", 2)?;

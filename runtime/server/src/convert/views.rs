@@ -37,9 +37,9 @@ pub fn accepted(id: String, accepted: &Accepted) -> v1::SubmitTaskResponse {
     }
 }
 
-pub fn task(view: TaskView) -> v1::Task {
+pub fn task(mut view: TaskView) -> v1::Task {
     let (failing_since, spec_changed_at) = (view.failing_since(), view.spec_changed_at());
-    let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
+    let last_run = latest_run(&mut view);
     let schedule = match (view.recurrence, view.at) {
         (Some(recurrence), _) => Schedule::Recurring(Box::new(recurrence)),
         (None, Some(at)) => Schedule::At(at),
@@ -198,16 +198,16 @@ fn with_recurrence(mut task: v1::Task, recurrence: Recurrence) -> v1::Task {
     task
 }
 
-/// A task's latest run. History stores no end time for a one-off task's only run, which ended with its task.
-fn latest_run(task_id: &str, mut last: RunView, task_ended: Option<Timestamp>) -> v1::Run {
-    if last.cause == RunCause::Submit {
-        last.finished_at = last.finished_at.or(task_ended);
-    }
-    run(task_id, last)
+/// A task's latest run. The task's row in history has no end time for it, but a one-off task ends
+/// with that run.
+fn latest_run(task: &mut TaskView) -> Option<v1::Run> {
+    let mut last = task.last_run.take()?;
+    last.finished_at = last.finished_at.or(task.finished_at.filter(|_| task.recurrence.is_none()));
+    Some(run(&task.id, last))
 }
 
-pub fn task_status(view: TaskView) -> v1::GetStatusResponse {
-    let last_run = view.last_run.map(|last| latest_run(&view.id, last, view.finished_at));
+pub fn task_status(mut view: TaskView) -> v1::GetStatusResponse {
+    let last_run = latest_run(&mut view);
     v1::GetStatusResponse {
         id: view.id.into(),
         status: status(view.status).into(),

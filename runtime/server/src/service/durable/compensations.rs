@@ -82,7 +82,11 @@ impl Api {
             return Ok(());
         };
         // No attempt of a run starts after one of its own compensations.
-        let started = root.last_run.as_ref().and_then(|run| run.started_at);
+        let attempt = match root.last_run.as_ref().filter(|_| root.runs_count > 1) {
+            Some(last) => self.latest_attempt(&root.id, Some(last.run)).await?,
+            None => None,
+        };
+        let started = attempt.map(|it| it.opened_at);
         let is_latest = root.runs_count == 1 || started.is_some_and(|at| at <= undo.created_at);
         if is_latest && root.created_at <= undo.created_at {
             return Ok(());
