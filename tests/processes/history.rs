@@ -1,5 +1,6 @@
 //! Tests of which history database a cluster uses, if `--history` is missing or differs.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -79,6 +80,32 @@ fn single_node_keeps_history_in_its_data_directory() -> Result<()> {
     prints(&cluster, 1, "task get first", 0, "cancelled")?;
     wait_until_stored(&cluster, 1)?;
     prints(&cluster, 1, "task get third", 0, "cancelled")
+}
+
+#[test]
+fn relative_path_in_another_directory_does_not_move_history() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    let elsewhere = cluster.folder().join("elsewhere");
+    std::fs::create_dir(&elsewhere)?;
+    let enter = |folder: &Path| Some(format!("cd '{}'", folder.display()));
+    let (home, relative) = (enter(cluster.folder()), "sqlite:history.db");
+    cluster.options(1).shell_prelude.clone_from(&home);
+    cluster.set_history_url(relative.to_owned());
+    cluster.start_all()?;
+    finish(&cluster, 1, "first")?;
+    wait_until_stored(&cluster, 1)?;
+
+    cluster.options(1).shell_prelude = enter(&elsewhere);
+    restart(&mut cluster, 1, relative)?;
+    finish(&cluster, 1, "second")?;
+    wait_for_refusal(&cluster, 1, "--history has a relative path")?;
+
+    cluster.options(1).shell_prelude = home;
+    restart(&mut cluster, 1, relative)?;
+    finish(&cluster, 1, "third")?;
+    wait_until_stored(&cluster, 1)?;
+    prints(&cluster, 1, "task get first", 0, "cancelled")?;
+    prints(&cluster, 1, "task get second", 0, "cancelled")
 }
 
 #[test]

@@ -57,6 +57,9 @@ pub struct NodeConfig {
     /// The node was started without `--history`, and uses a file in its data directory. That file
     /// never replaces another database, and no node may join, because it could not read the file.
     pub has_default_history: bool,
+    /// `--history` is a file whose path depends on the working directory. On a single voter, that
+    /// file never replaces another database.
+    pub has_relative_history: bool,
 }
 
 /// The `host:port` addresses on which clients and peers reach a node.
@@ -102,6 +105,7 @@ impl NodeConfig {
             history_pacing: HistoryPacing::DEFAULT,
             read_destination: |_| None,
             has_default_history: false,
+            has_relative_history: false,
         }
     }
 }

@@ -14,8 +14,12 @@ const NO_MAJORITY: &str = "the leader's --history differs from that of the other
 
 const DEFAULT_IS_EMPTY: &str = "the node was started without --history, but history.db in its data \
      directory is not the database that has its history; restart it with --history and that \
-     database. If the database is lost, pass --history sqlite:DATA_DIRECTORY/history.db once, or \
-     --history none";
+     database. If the database is lost, pass --history sqlite:PATH once, with the absolute path of \
+     that history.db, or --history none";
+
+const RELATIVE_IS_EMPTY: &str = "--history has a relative path, and the file in this working \
+     directory is not the database that has the node's history; restart the node with the absolute \
+     path of that database. If the database is lost, pass the absolute path of a new file";
 
 impl Node {
     /// Lets the leader use the database that it has opened, or records why it must wait.
@@ -23,10 +27,8 @@ impl Node {
         let Some(epoch) = self.leader.as_ref().and_then(|it| it.history.candidate_epoch()) else {
             return;
         };
-        let is_accident =
-            self.config.has_default_history && ![0, epoch].contains(&self.state.history_epoch());
-        let verdict = if is_accident && !Bug::DefaultHistoryReplaces.is_on() {
-            Err(DEFAULT_IS_EMPTY)
+        let verdict = if let Some(reason) = self.history_accident(epoch) {
+            Err(reason)
         } else if self.has_history_majority(epoch) || Bug::OneNodeMovesHistory.is_on() {
             Ok(())
         } else {
@@ -34,6 +36,20 @@ impl Node {
         };
         if let Some(leader) = &mut self.leader {
             leader.history.decide(verdict);
+        }
+    }
+
+    /// Why the database with `epoch` may be in the place of the log's database by accident. A single
+    /// voter is its own majority, so no other node would object. Upholds S150 and S159.
+    fn history_accident(&self, epoch: u64) -> Option<&'static str> {
+        let is_alone = self.consensus.members().voters().count() == 1;
+        if [0, epoch].contains(&self.state.history_epoch()) {
+            None
+        } else if self.config.has_default_history && !Bug::DefaultHistoryReplaces.is_on() {
+            Some(DEFAULT_IS_EMPTY)
+        } else {
+            let is_relative = self.config.has_relative_history && is_alone;
+            (is_relative && !Bug::RelativeHistoryReplaces.is_on()).then_some(RELATIVE_IS_EMPTY)
         }
     }
 

@@ -71,7 +71,8 @@ pub(super) fn run(seed: u64) -> Verdict {
         _ => Disturbance::BusyLeader { follower, stall: rng.range(0, OUTAGE_MAX) },
     };
     l28_live_leader_is_kept(&layout, calm, disturbance)?;
-    databases::s149_new_database_needs_a_majority(&layout, rng)
+    databases::s149_new_database_needs_a_majority(&layout, rng)?;
+    databases::s149_absent_voter_keeps_its_last_vote(&layout, rng)
 }
 
 /// Starts a cluster, and lets it run with a leader for `calm`.

@@ -18,7 +18,23 @@ const KEPT: u64 = 10;
 pub(super) fn run() -> Verdict {
     l17_memory_is_limited_without_a_database()?;
     s150_default_database_replaces_none_and_is_not_shared()?;
+    s159_relative_path_replaces_no_database()?;
     s18_only_the_logs_database_is_written()
+}
+
+/// S159: a single voter accepts a first database at a relative path, but no empty replacement.
+fn s159_relative_path_replaces_no_database() -> Verdict {
+    for (is_relative, expected) in [(true, 7), (false, 8)] {
+        let mut rig = Rig::start(|it| it.has_relative_history = is_relative)?;
+        for epoch in [7, 8] {
+            rig.feed(Input::HistoryFailed { why: "the file is gone".into() });
+            rig.feed(Input::HistoryReady { epoch, through: 0 });
+            rig.run_for(3 * STEP)?;
+        }
+        let named = rig.state().history_epoch();
+        hold!("S159", named == expected, "the log names database {named} instead of {expected}");
+    }
+    Ok(())
 }
 
 /// S150: a node without `--history` uses only its first database, and lets no node join.
