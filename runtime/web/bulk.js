@@ -53,14 +53,16 @@ function filterOf(query) {
 
 /** Acts on the given tasks, or on all that match the address. @param {At} at @param {Verb} verb @param {string[]} ids */
 export function act(at, verb, ids) {
-  const filter = filterOf(at.query);
+  // The list ignores an empty filter in the address, and a bulk action would refuse it.
+  const query = new URLSearchParams([...at.query].filter(([name, text]) => text || SWITCHES.includes(name)));
+  const filter = filterOf(query);
   const chosen = ids.length ? { ids } : Object.keys(filter).length ? { filter } : { all: true };
-  const words = ids.length ? ids : 'all' in chosen ? ['--all'] : options(at.query, FILTERS);
+  const words = ids.length ? ids : 'all' in chosen ? ['--all'] : options(query, FILTERS);
   // A node refuses a filter that only excludes schedules, unless `all` is set.
   const all =
     !ids.length &&
     (filter.one_off || filter.recurring === false) &&
-    Object.entries(filter).every(([name, value]) => name === 'one_off' || value === false || value === '');
+    Object.entries(filter).every(([name, value]) => name === 'one_off' || value === false);
   return confirm(at, verb, all ? { ...chosen, all } : chosen, ['task', verb, ...words, '--yes']);
 }
 

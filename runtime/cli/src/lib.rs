@@ -127,6 +127,10 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
     let out = Printer::new(line.shared.output);
     let named = has_explicit_servers(&matches, &file);
     let mut options = line.shared;
+    if options.namespace.as_deref() == Some("") && can_act_in_bulk(&matches) {
+        return Err(Failure::usage("--namespace or DTASK_NAMESPACE is empty")
+            .hint("name a namespace; to select none, omit the option and unset the variable"));
+    }
     let flag = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
     // `token refresh` needs the new CA, which the old access file lacks. Also, a key given as a
     // flag overrides an access file from the environment or the configuration.
@@ -216,6 +220,20 @@ fn run(program: Program, argv: &[OsString], version: String) -> Result<(), Failu
         }
     };
     result.and_then(|()| out.finish())
+}
+
+/// Whether a command can change many tasks at once. An empty namespace is probably an unset shell
+/// variable, with which such a command would reach the tasks of other teams.
+fn can_act_in_bulk(matches: &ArgMatches) -> bool {
+    match matches.subcommand() {
+        Some(("task", task)) => matches!(
+            task.subcommand_name(),
+            Some("cancel" | "delete" | "erase" | "retry" | "pause" | "resume")
+        ),
+        Some(("queue", queue)) => queue.subcommand_name() == Some("purge"),
+        Some(("apply", apply)) => apply.get_flag("prune"),
+        Some(_) | None => false,
+    }
 }
 
 /// Whether the user set `--server`. clap reports a value from the configuration file as a default.

@@ -143,6 +143,26 @@ def test_empty_filter_does_not_widen_a_bulk_action(dtask_client: dtask.Client, e
         dtask_client.bulk("delete", dry_run=True)
 
 
+def test_empty_namespace_does_not_widen_a_bulk_action(
+    dtask_client: dtask.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DTASK_NAMESPACE", "")
+    with pytest.raises(ValueError, match="DTASK_NAMESPACE is empty"):
+        dtask_client.bulk("delete", type="unhandled")
+
+
+def test_empty_value_is_refused_for_a_new_task_and_resets_a_stored_one(dtask_client: dtask.Client) -> None:
+    call = dtask.call("unhandled")
+    with pytest.raises(ValueError, match="id of the schedule is empty"):
+        dtask_client.schedule("", call, every="1h")
+    with pytest.raises(ValueError, match="option key: the value is empty"):
+        dtask.step("first", call, key="")
+    job = dtask_client.submit(call, key="k", queue="q", delay="1h")
+    task = dtask_client.update(job.id, key="", queue="").message
+    assert (task.key, task.queue) == ("", "default")
+    dtask_client.delete(job.id)
+
+
 def test_events_of_a_queue_resume_after_a_restart_before_and_after_the_first_one() -> None:
     with Scheduler() as scheduler, dtask.Client(scheduler.address, patience=30) as client:
         events = client.events(queue="watched")

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 import dtask
+from dtask.task import PayloadMismatch
 from dtask.testing import Scheduler, inline, run
 
 app = dtask.App(exact_values=True, on_finish="record")
@@ -283,7 +284,7 @@ def test_declared_schedule_gets_a_hook_that_is_registered_later() -> None:
         ({"on_finish": print}, "expected a task function"),
         ({"on_finish": record.options(timeout="1m")}, "hook 'record' declares timeout"),
         ({"on_failure": alert.options(queue="other")}, "'record' and 'alert' of task 'double' differ in queue"),
-        ({"unique": ""}, "option unique: the value is empty"),
+        *[({name: ""}, f"option {name}: the value is empty") for name in ("id", "unique", "key", "queue")],
         ({"unique": lambda: "key"}, "option unique: expected a string"),
         ({"retry_on": KeyError}, "only @app.task can set it"),
     ],
@@ -291,6 +292,11 @@ def test_declared_schedule_gets_a_hook_that_is_registered_later() -> None:
 def test_wrong_option_is_explained(options: Any, message: str) -> None:
     with pytest.raises((TypeError, ValueError), match=message):
         double.options(**options).submit(Decimal(1))
+
+
+def test_stored_payload_that_is_nested_too_deeply_is_a_mismatch() -> None:
+    with pytest.raises(PayloadMismatch):
+        double.signature.decode(b"[" * 500_000 + b"]" * 500_000)
 
 
 def test_wrong_declaration_stops_the_worker() -> None:

@@ -82,6 +82,7 @@ impl Workflow {
 
 fn to_step(task: NewTask) -> Result<v1::Step, Error> {
     task.check_conflicts()?;
+    task.check_empty()?;
     if task.workflow.is_some() {
         let hint = "add its steps to the outer workflow";
         return Err(Error::refused(ApiError::invalid("steps", "workflows cannot be nested", hint)));

@@ -228,6 +228,10 @@ export async function act(
 /** A missing value would widen the selection, so it is an error here, unlike in a list. */
 function checkSelection(selection: Selection): void {
   checkOptions('bulk', selection, SELECTION);
+  if (process.env['DTASK_NAMESPACE'] === '')
+    throw new TypeError(
+      'bulk: DTASK_NAMESPACE is empty; name a namespace, or unset it to act on all of them',
+    );
   const isEmpty = (value: unknown): boolean =>
     typeof value === 'object' && value !== null && !(value instanceof Date)
       ? Object.keys(value).length === 0 || Object.values(value).includes(undefined)

@@ -244,6 +244,8 @@ export class Client {
     options: ScheduleOptions = {},
   ): Promise<Submitted<Json<Output>>> {
     checkOptions('schedule', options, SCHEDULE);
+    if (!id)
+      throw new TypeError('schedule: the id is empty; pass one, so that the next call finds the schedule');
     const { signal, ...policies } = options;
     const type = resolved(named, this.#calls);
     const place = { type: nameOf(type), name: 'input' };

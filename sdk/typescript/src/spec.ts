@@ -59,6 +59,17 @@ export function checkWhen(call: string, when: unknown): When {
   return Object.fromEntries(given.filter(([name]) => name in KINDS[kind])) as When;
 }
 
+/**
+ * Refuses an empty option, which the cluster would take for an absent one. A child is not checked,
+ * because old runs must still replay.
+ */
+export function refuseEmpty(type: string, options: { id?: unknown; queue?: unknown; key?: unknown }): void {
+  for (const option of ['id', 'queue', 'key'] as const) {
+    if (options[option] === '')
+      throw new TypeError(`task ${type}: ${option} is empty; pass a value, or leave it out`);
+  }
+}
+
 /** The protocol's form of a task. `when` is a result of `checkWhen`. */
 export function specOf(type: string, payload: Buffer, policies: Policies, when?: When): Draft<TaskSpec> {
   checkOptions(`task ${type}`, policies, POLICIES);

@@ -4,7 +4,7 @@ import { declarationOf, type Declaration } from './declared.js';
 import type { DTaskError } from './errors.js';
 import { checkInput } from './input.js';
 import { checkOptions, defined, overlay } from './options.js';
-import { specOf, type When } from './spec.js';
+import { refuseEmpty, specOf, type When } from './spec.js';
 import type { Submitted } from './submitted.js';
 import { POLICIES, STEP_POLICIES, type Policies, type StepPolicies } from './task-fields.js';
 import type { Task } from './task.js';
@@ -63,6 +63,7 @@ export class Steps<Name extends string = never> {
     const place = { type: own.type, name: 'input', step: name };
     const payload = serialize(input, place);
     const step = { ...specOf(own.type, payload, policies), name, after };
+    refuseEmpty(own.type, step);
     const check = () => checkInput(place, own.schema, input, payload);
     return new Steps([...this.steps, step], [...this.checks, check]);
   }

@@ -90,6 +90,20 @@ test('a bulk action changes the selected tasks, and refuses a filter without a v
   }
   await assert.rejects(client.bulk('delete', { queue: 'a', failing: false }), /failing cannot be false/);
   await assert.rejects(client.bulk('cancel', { queue: 'a' }, { note: 'b' }), /unknown option note/);
+  process.env['DTASK_NAMESPACE'] = '';
+  const everywhere = client
+    .bulk('delete', { queue: 'a' })
+    .finally(() => delete process.env['DTASK_NAMESPACE']);
+  await assert.rejects(everywhere, /DTASK_NAMESPACE is empty/);
+});
+
+test('an empty id, key or queue is refused', async () => {
+  for (const options of [{ id: '' }, { key: '' }, { queue: '' }]) {
+    const error = new RegExp(`${Object.keys(options)} is empty`);
+    await assert.rejects(client.submit('unhandled', 1, options), error);
+    await assert.rejects(client.submitBatch([{ type: 'unhandled', input: 1, ...options }]), error);
+  }
+  await assert.rejects(client.schedule('', { every: '1h' }, 'unhandled', 1), /id is empty/);
 });
 
 test('a bulk action with only refusals reports them, also in a dry run', async () => {

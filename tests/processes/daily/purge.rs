@@ -129,6 +129,31 @@ fn purge_cancels_only_the_waiting_one_off_tasks_of_its_queue() -> Result<()> {
 }
 
 #[test]
+fn unset_variable_does_not_widen_an_action_or_spoil_a_task() -> Result<()> {
+    let cluster = &cluster(1)?;
+    submit(cluster, json!([one_off("a", "q"), schedule("b", "q")]))?;
+    std::fs::write(cluster.folder().join("deep"), "[".repeat(5_000) + &"]".repeat(5_000))?;
+    for (line, error) in [
+        ("dtask task cancel --namespace '' --queue q --yes", "DTASK_NAMESPACE is empty"),
+        ("DTASK_NAMESPACE= dtask task delete --all --yes", "DTASK_NAMESPACE is empty"),
+        ("DTASK_NAMESPACE= dtask queue purge q --yes", "DTASK_NAMESPACE is empty"),
+        ("DTASK_NAMESPACE= dtask apply -f . --owner o --prune", "DTASK_NAMESPACE is empty"),
+        ("dtask submit --cwd '' -- true", "cwd is empty"),
+        ("dtask submit --env DTASK_TASK_ID=x -- true", "cannot set DTASK_TASK_ID"),
+        ("dtask submit greet --payload @deep", "127 levels"),
+        ("dtask task update a --payload @deep", "127 levels"),
+        ("dtask task trigger b --payload @deep", "127 levels"),
+        ("dtask task send a go @deep", "127 levels"),
+    ] {
+        contains(&shell_with(cluster, line, "", 2)?, &[error])?;
+    }
+    // An empty namespace still overrides the environment for a request to the whole cluster.
+    shell(cluster, "DTASK_NAMESPACE=shop dtask troubles --namespace ''")?;
+    ensure!(listed(cluster, "status=pending")?.len() == 2);
+    Ok(())
+}
+
+#[test]
 fn recurring_false_selects_one_off_tasks() -> Result<()> {
     let cluster = &cluster(1)?;
     submit(cluster, json!([schedule("a1", "q"), schedule("a2", "q"), one_off("a3", "q")]))?;
@@ -140,7 +165,7 @@ fn recurring_false_selects_one_off_tasks() -> Result<()> {
     ensure!(listed(cluster, "queue=q")?.len() == 3);
     ensure!(get(cluster, 1, "/v1/tasks?recurring=true&one_off=true")?.status == 400);
     // Without `all`, a client that sends every default value would select every one-off task.
-    let defaults = json!({"filter": {"queue": "", "recurring": false}});
+    let defaults = json!({"filter": {"failing": false, "recurring": false}});
     ensure!(post(cluster, 1, "/v1/tasks/delete", &defaults)?.status == 400);
     for selection in [json!({"all": true}), json!({"ids": ["a1", "a3"]})] {
         let mut body = selection;

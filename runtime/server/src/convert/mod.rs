@@ -9,6 +9,7 @@ pub(crate) mod grant;
 pub mod history_lag;
 pub mod keys;
 pub mod limits;
+pub mod new_payload;
 pub mod outcome;
 #[cfg(all(test, not(madsim)))]
 mod payload_tests;

@@ -14,6 +14,7 @@ use dtask_proto::v1;
 use prost::Message as _;
 
 use crate::convert::check::{check_fields, payload_error};
+use crate::convert::new_payload;
 use crate::edge::context::RequestContext;
 
 /// Above the size of any valid definition. A decoded spec can be 100 times larger.
@@ -59,7 +60,11 @@ pub(super) fn check_tasks(changes: &mut JournalChanges, context: &RequestContext
     let tasks = Vec::from_iter((0..).zip(specs).map(check));
     let refused = changes.entries.iter().filter(|entry| entry.has_task()).find_map(|entry| {
         let error = match tasks.get(entry.task as usize)? {
-            Ok(task) => payload_error(&task.profile.kind, &entry.value)?.to_string().into(),
+            Ok(task) => {
+                let (kind, payload) = (&task.profile.kind, &entry.value);
+                let wrong = payload_error(kind, payload);
+                wrong.or_else(|| new_payload::error(kind, payload))?.to_string().into()
+            }
             Err(error) => error.clone(),
         };
         Some((entry.clone(), error))

@@ -6,14 +6,13 @@ use std::fmt;
 use dtask_client::api::{ApiError, Reason};
 use dtask_core::limits::BATCH_TASKS_MAX;
 use dtask_proto::PARTS_MAX;
-use dtask_proto::json::value::nesting_depth;
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize as _, Deserializer};
 use serde_json::value::RawValue;
 use tonic::Code;
 
-/// The deepest nesting that every SDK reads. Rust's parser stops here, and Python's a little later.
-const DEPTH_MAX: usize = 127;
+use crate::convert::new_payload::{is_too_deep, too_deep};
+use crate::convert::spec::invalid_fields;
 
 /// Fails at the first limit that `body` exceeds. Malformed JSON is left for the decoder to report.
 pub(super) fn check(body: &[u8]) -> Result<(), ApiError> {
@@ -34,19 +33,13 @@ pub(super) fn check(body: &[u8]) -> Result<(), ApiError> {
             format!("has more than {PARTS_MAX} tasks, steps, tags and other list items in total"),
             "split it into smaller requests",
         )),
-        Some(Limit::Depth) => Err(too_deep(&track.path().to_string())),
+        Some(Limit::Depth) => Err(invalid_fields(&[too_deep(&track.path().to_string())])),
     }
 }
 
 /// Fails if a body that is a value itself, such as an event's, is nested too deeply.
 pub(super) fn check_value(body: &[u8]) -> Result<(), ApiError> {
-    let is_too_deep = str::from_utf8(body).is_ok_and(|json| nesting_depth(json) > DEPTH_MAX);
-    if is_too_deep { Err(too_deep("body")) } else { Ok(()) }
-}
-
-fn too_deep(field: &str) -> ApiError {
-    let detail = format!("is nested more than {DEPTH_MAX} levels deep");
-    ApiError::invalid(field, detail, "flatten it, or send it as a string")
+    if is_too_deep(body) { Err(invalid_fields(&[too_deep("body")])) } else { Ok(()) }
 }
 
 #[derive(Clone, Copy)]
@@ -104,7 +97,7 @@ impl<'de> DeserializeSeed<'de> for Value<'_> {
             return from.deserialize_any(self);
         }
         let payload = <&RawValue>::deserialize(from)?;
-        self.scan.require(nesting_depth(payload.get()) <= DEPTH_MAX, Limit::Depth)
+        self.scan.require(!is_too_deep(payload.get().as_bytes()), Limit::Depth)
     }
 }
 

@@ -7,6 +7,7 @@ mod body_limits;
 mod calendars;
 mod cluster;
 mod durable;
+mod empty_values;
 mod etag;
 mod events;
 mod executions;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::input::{BodyRules, IdempotencyHeaders, Path, QueryString, SMALL};
 use super::plain::respond;
 use super::response::{HttpResult, json_response, json_response_with, method_not_allowed};
-use super::{etag, input};
+use super::{empty_values, etag, input};
 use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_BULK_MAX, op};
 
 /// A body with one task. JSON escaping can make its payload up to 6 times larger.
@@ -33,7 +33,12 @@ const BULK: BodyRules =
     BodyRules { array_hint: "send {\"ids\":[…]} or {\"filter\":{…}}", ..BATCH };
 
 pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> HttpResult {
-    let mut task = json::read_task(&input::text(body, TASK).await?)?;
+    let mut task = {
+        let body = input::text(body, TASK).await?;
+        let task = json::read_task(&body)?;
+        empty_values::check_task(&body)?;
+        task
+    };
     super::trace::inherit(&headers, std::slice::from_mut(&mut task));
     let mut request = v1::SubmitTaskRequest { task: Some(Box::new(task)), ..Default::default() };
     IdempotencyHeaders::read(&headers, ID_MAX)?.apply(&mut request.request_id, &mut request.retry);
@@ -87,32 +92,8 @@ struct Recurring {
 
 #[derive(Deserialize)]
 struct BulkBody {
-    filter: Option<WrittenFilter>,
-    search: Option<WrittenFilter>,
-}
-
-/// The parts of a bulk action's filter whose default values differ from leaving them out.
-#[derive(Deserialize)]
-struct WrittenFilter {
-    recurring: Option<bool>,
-    error: Option<String>,
-    error_group: Option<String>,
-    worker: Option<String>,
-}
-
-impl WrittenFilter {
-    /// Refuses an empty search text. It is probably an unset variable, and would select more tasks.
-    fn apply(self, filter: &mut v1::ListTasksRequest) -> Result<(), ApiError> {
-        Recurring { recurring: self.recurring }.apply(filter);
-        let texts =
-            [("error", self.error), ("error_group", self.error_group), ("worker", self.worker)];
-        match texts.iter().find(|(_, text)| text.as_deref() == Some("")) {
-            Some((field, _)) => {
-                Err(ApiError::invalid(field, "is empty", "pass a value, or omit the field"))
-            }
-            None => Ok(()),
-        }
-    }
+    filter: Option<Recurring>,
+    search: Option<Recurring>,
 }
 
 impl Recurring {
@@ -125,10 +106,11 @@ impl Recurring {
 async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> HttpResult {
     let body = input::text(body, BULK).await?;
     let mut request: v1::ActOnTasksRequest = json::read(&body)?;
+    empty_values::check_selection(headers, &body)?;
     let BulkBody { filter, search } = json::read(&body)?;
     for (filter, given) in [(&mut request.filter, filter), (&mut request.search, search)] {
         if let (Some(filter), Some(given)) = (filter, given) {
-            given.apply(filter)?;
+            given.apply(filter);
         }
     }
     if request.act != 0 && request.act != act {
@@ -146,7 +128,12 @@ async fn bulk_action(api: &Api, act: i32, headers: &HeaderMap, body: Body) -> Ht
 }
 
 async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> HttpResult {
-    let mut request: v1::SubmitTasksRequest = input::message(body, BATCH).await?;
+    let mut request = {
+        let body = input::text(body, BATCH).await?;
+        let request: v1::SubmitTasksRequest = json::read(&body)?;
+        empty_values::check_batch(&body)?;
+        request
+    };
     for (index, task) in request.tasks.iter().enumerate() {
         combinations::check(task, format_args!("tasks[{index}]."))?;
     }

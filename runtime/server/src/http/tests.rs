@@ -144,6 +144,37 @@ async fn payload_that_an_sdk_could_not_read_is_refused() {
     }
 }
 
+#[tokio::test]
+async fn empty_value_that_would_count_as_absent_is_refused() {
+    let refused_field = async |path: &str, headers: &[(&str, &str)], body: String| {
+        post(path, headers, body).await["errors"][0]["field"].take()
+    };
+    for field in ["id", "unique", "key", "queue", "cron_expr"] {
+        let task = format!(r#"{{"type":"t","{field}" : ""}}"#);
+        let batch = format!(r#"{{"tasks":[{{"type":"t"}},{task}]}}"#);
+        assert_eq!(refused_field("/v1/tasks", &[], task).await, field);
+        assert_eq!(refused_field("/v1/tasks/batch", &[], batch).await, format!("tasks[1].{field}"));
+    }
+    let workflow = r#"{"steps":[{"name":"a","type":"t","key":""}]}"#;
+    assert_eq!(refused_field("/v1/tasks", &[], workflow.into()).await, "steps[0].key");
+    let task = r#"{"type":"t","name":"","tags":{"key":""},"payload":{"id":""}}"#;
+    assert_eq!(refused("/v1/tasks", &[], task).await, "QUEUE_FULL");
+
+    let texts = ["type", "queue", "name", "owner", "prefix", "error"].map(|it| (it, r#""""#));
+    let others = [("status", "[ ]"), ("tag", "[]"), ("created_before", "null")];
+    for (field, value) in texts.into_iter().chain(others) {
+        for part in ["filter", "search"] {
+            let body = format!(r#"{{"{part}":{{"worker":"w","{field}":{value}}}}}"#);
+            assert_eq!(refused_field("/v1/tasks/cancel", &[], body).await, field);
+        }
+    }
+    for body in [r#"{"filter":{"status":["waiting"]},"ids":[]}"#, r#"{"all":true,"ids":[]}"#] {
+        assert_eq!(refused_field("/v1/tasks/delete", &[], body.into()).await, "ids");
+    }
+    let (header, all) = ([("dtask-namespace", "")], r#"{"all":true}"#);
+    assert_eq!(refused_field("/v1/tasks/erase", &header, all.into()).await, "DTask-Namespace");
+}
+
 /// serde would otherwise read the array as a task's positional fields.
 #[tokio::test]
 async fn array_body_gets_a_hint_about_the_batch_route() {

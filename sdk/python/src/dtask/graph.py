@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from dtask import by_name, hooks, values
 from dtask.errors import Fail
 from dtask.model import Step
-from dtask.spec import Call, Options, ScheduleOptions, StepOptions, fields, layered
+from dtask.spec import Call, Options, ScheduleOptions, StepOptions, layered, submit_fields
 from dtask.v1 import task_pb2 as w
 from dtask.v1 import types_pb2 as t
 
@@ -163,7 +163,8 @@ def step(
     # The submit adds the declared options below these.
     call = replace(call, options=layered(call.options, options)) if call._is_by_name else call
     before = [after] if isinstance(after, str) else after
-    return WorkflowStep(t.Step(name=name, type=call.type, payload=call.payload, after=before, **fields(given)), call)
+    message = t.Step(name=name, type=call.type, payload=call.payload, after=before, **submit_fields(given))
+    return WorkflowStep(message, call)
 
 
 def steps(*each: WorkflowStep | t.Step) -> Workflow:

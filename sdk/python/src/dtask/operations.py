@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import os
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -139,7 +140,8 @@ class Operations:
         # A time zone alone is for the stored cron expression.
         has_only_zone = "timezone" in given and cron is None and every is None
         stored = await self._call("GetTask", w.GetTaskRequest(id=id), t.Task) if has_only_zone else t.Task()
-        spec = build_spec(changed, {"cron": stored.cron_expr or None, **given, "id": id})
+        emptied = {name: None for name in ("queue", "key") if given.get(name) == ""}
+        spec = build_spec(changed, {"cron": stored.cron_expr or None, **given, **emptied, "id": id})
         spec.cron_expr = "" if has_only_zone else spec.cron_expr
         # The cluster keeps the stored value of an empty field, so an empty value has to be sent as a reset.
         names = {field_name(name) for name in (*given, *named("reset", texts, reset)) if name != "delay"}
@@ -189,6 +191,8 @@ class Operations:
         """
         request = w.ActOnTasksRequest(act=named("action", choice("ACT", w), action), all=named("all", flag, all))
         # An empty value would select more tasks, so it is an error.
+        if os.environ.get("DTASK_NAMESPACE") == "":
+            raise ValueError("DTASK_NAMESPACE is empty; name a namespace, or unset it to act on all of them")
         for name, value in (("type", type), ("queue", queue), ("owner", owner)):
             if value is not None:
                 setattr(request.filter, name, named(name, nonempty, value))

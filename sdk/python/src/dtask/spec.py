@@ -62,7 +62,7 @@ class Call(Generic[R]):
     def spec_with(self, id: str, options: Mapping[str, Any]) -> t.TaskSpec:
         """The protocol's form, with `options` instead of the call's own."""
         self._check_values()
-        given = fields(hooks.resolve(self._hook_app(), self.type, options))
+        given = submit_fields(hooks.resolve(self._hook_app(), self.type, options))
         if self.durable:
             given["durable"] = True
         spec = t.TaskSpec(id=id, type=self.type, payload=self.payload, steps=self.steps, **given)
@@ -148,6 +148,15 @@ def fields(options: Mapping[str, Any]) -> dict[str, Any]:
         target = field_name(name)
         if value is not None:
             found[target] = named(name, _FIELDS[name][1], value)
+    return found
+
+
+def submit_fields(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Like `fields`, but refuses an empty queue or key. A child is not checked, because old runs must still replay."""
+    found = fields(options)
+    for option in ("queue", "key"):
+        if found.get(option) == "":
+            raise ValueError(f"option {option}: the value is empty; pass None to leave it unset")
     return found
 
 

@@ -253,9 +253,10 @@ class Signature:
                 return self._read(values.from_json(body))
             if self._outcome:
                 return {self._outcome: Outcome.of(values.from_json(body), self._app)}
-        except ValueError as error:
+            has_arguments = self._context is None and values.from_json(body)
+        except (RecursionError, ValueError) as error:
             raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: {error}") from None
-        if self._context is None and values.from_json(body):
+        if has_arguments:
             raise PayloadMismatch(f"invalid payload for {self.function.__qualname__}: the function takes no arguments")
         return {}
 

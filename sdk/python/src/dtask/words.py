@@ -205,6 +205,8 @@ class Words(Operations):
         """
         if not hasattr(task, "when"):
             raise TypeError(f"schedule {id!r} needs a call, not {type(task).__name__}; pass function.call(arguments)")
+        if not id:
+            raise ValueError("the id of the schedule is empty; pass one, so that the next call finds the schedule")
         if (cron is None) == (every is None):
             raise ValueError("a schedule requires exactly one of cron= and every=; use submit() for a one-off task")
         if extra := {name for name, value in (task.when or {}).items() if (name, value) != ("id", id)}:

@@ -60,7 +60,7 @@ impl Client {
     ///
     /// # Errors
     /// - `FIELD_INVALID` if the filter has an empty name, or no condition other than
-    ///   [`Filter::one_off`].
+    ///   [`Filter::one_off`], or if `DTASK_NAMESPACE` is set but empty.
     /// - `HISTORY_UNAVAILABLE` if finished tasks may have been missed.
     ///
     /// After an error, the action may have been applied to some tasks.
@@ -117,6 +117,12 @@ impl Client {
         if filter.1 {
             let message = "the filter has an empty name, which would select all tasks; remove \
                            that condition or give it a value";
+            return Err(Error::new("FIELD_INVALID", message));
+        }
+        let is_variable_empty = std::env::var_os("DTASK_NAMESPACE").is_some_and(|it| it.is_empty());
+        if is_variable_empty && !self.cluster.config().has_namespace() {
+            let message = "DTASK_NAMESPACE is empty; name a namespace, or unset the variable to \
+                           act on all namespaces";
             return Err(Error::new("FIELD_INVALID", message));
         }
         let mut request = v1::ActOnTasksRequest {

@@ -186,6 +186,11 @@ async fn queue_is_counted_limited_and_purged() -> Result<(), Error> {
     let counts = mail.counts().await?;
     assert_eq!((counts.waiting, counts.ready, mail.is_paused().await?), (1, 2, true));
     client.schedule("hourly", call().every(HOUR)).await?;
+    for (call, field) in
+        [(call().id(""), "id"), (call().key(""), "key"), (call().queue(""), "queue")]
+    {
+        assert_eq!(client.submit(call).await.expect_err(field).fields()[0].field, field);
+    }
     assert!(client.queue("").purge().await.is_err());
     assert!(client.act_on(Filter::new().one_off(), Action::Cancel).await.is_err());
     let unnamed = Filter::new().queue("").task_type("nothing");

@@ -4,6 +4,8 @@ use dtask_core::api::{Event, EventOutcome, Mutation, Request};
 use dtask_core::id::RunNumber;
 use dtask_proto::v1;
 
+use crate::convert::new_payload::{is_too_deep, too_deep};
+use crate::convert::spec::invalid_fields;
 use crate::service::idempotency::checked_request_id;
 use crate::service::{Api, NotServed};
 
@@ -12,6 +14,9 @@ impl Api {
         &self,
         request: &v1::SendEventRequest,
     ) -> Result<v1::SendEventResponse, NotServed> {
+        if is_too_deep(&request.value) {
+            return Err(invalid_fields(&[too_deep("value")]).into());
+        }
         let event = Event {
             id: request.id.as_str().into(),
             run: request.run.map(RunNumber),

@@ -10,9 +10,8 @@ use dtask_core::state::MissedFires;
 use dtask_proto::v1;
 
 use crate::convert::edit::{check_note, merge_update, spec_of};
-use crate::convert::rejected;
 use crate::convert::spec::new_task;
-use crate::convert::views;
+use crate::convert::{new_payload, rejected, views};
 use crate::service::{Api, NotServed, op};
 
 /// The most attempts at one update while concurrent updates win.
@@ -36,10 +35,12 @@ impl Api {
             let current = views::task(self.read_task(id, false).await?);
             self.take_turn().await;
             let is = current.revision;
-            let task = new_task(merge_update(current.clone(), request)?, String::new)?;
+            let (wanted, stored) = (merge_update(current.clone(), request)?, spec_of(&current)?);
+            new_payload::check(&wanted, Some(&stored))?;
+            let task = new_task(wanted, String::new)?;
             // A request that is resent after a lost response finds its change applied, even if the
             // task has finished since.
-            if new_task(spec_of(&current)?, String::new)? == task {
+            if new_task(stored, String::new)? == task {
                 return Ok(current);
             }
             let other = request.incarnation.is_some_and(|expected| expected != current.incarnation);

@@ -15,6 +15,7 @@ use dtask_proto::v1;
 use tonic::Code;
 
 use crate::convert::check::payload_error;
+use crate::convert::new_payload;
 use crate::convert::spec::invalid_fields;
 use crate::convert::views;
 use crate::service::durable::{WHILE_RUNNING, other_payload, unusable};
@@ -236,7 +237,8 @@ impl Api {
                 "store the data elsewhere and pass a reference to it",
             ));
         }
-        let wrong = payload_error(&task.r#type, payload);
+        let kind = &task.r#type;
+        let wrong = payload_error(kind, payload).or_else(|| new_payload::error(kind, payload));
         wrong.map_or(Ok(()), |wrong| Err(invalid_fields(&[wrong])))
     }
 
