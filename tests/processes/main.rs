@@ -11,6 +11,7 @@ mod calendars;
 mod daily;
 mod deleted_ids;
 mod durable;
+mod erasing;
 mod explain;
 mod failover;
 mod history;

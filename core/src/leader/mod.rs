@@ -7,7 +7,8 @@
 //!
 //! `plan` drafts those commands, `pipeline` tracks their entries, and `settle` handles the results.
 //! Every task depends on `requests`, `dispatch`, `workers` and `history`, and a schedule also on
-//! `firing`. `waits` records why runs wait. These features have folders of their own:
+//! `firing`. `waits` records why runs wait, and `memory` limits the growth of accepted work. These
+//! features have folders of their own:
 //!
 //! - `calendars`: edits of calendars, and the fire times of the schedules that name them.
 //! - `durable`: journal writes from workers, and events from clients.
@@ -27,6 +28,7 @@ pub mod firing;
 #[cfg(test)]
 mod fixture;
 pub mod history;
+mod memory;
 mod origin;
 mod pipeline;
 mod plan;
@@ -50,6 +52,7 @@ use draft::Drafts;
 use failures::FailureLog;
 use firing::ScheduleEvaluator;
 use history::HistorySync;
+use memory::Growth;
 use pipeline::Pipeline;
 use requests::admission::Admission;
 use roster::Roster;
@@ -59,9 +62,10 @@ use workers::Workers;
 
 use crate::api::Rejection;
 use crate::effect::{Effect, LogEvent};
-use crate::id::{ClusterId, NodeId, Ticket};
+use crate::id::{ClusterId, NodeId, RecordRef, Ticket};
 use crate::machine::{Deadline, Outbox, WakeTime};
 use crate::member::{LEVEL_FLOOR, NodeInfo};
+use crate::spec::Overlap;
 use crate::spec::destination::DestinationReader;
 use crate::state::State;
 use crate::time::{Instant, Now, Timestamp};
@@ -69,6 +73,7 @@ use crate::time::{Instant, Now, Timestamp};
 pub use confirm::Unconfirmed;
 pub use history::delay::HistoryPacing;
 pub use history::fit::HistoryCursor;
+pub use memory::MemoryBudget;
 pub use settle::EntryId;
 
 #[derive(Clone, Debug)]
@@ -99,6 +104,7 @@ pub struct Leader {
     awake: bool,
     clock: EntryClock,
     admission: Admission,
+    memory: MemoryBudget,
     firing: ScheduleEvaluator,
     dispatcher: Dispatcher,
     drafts: Drafts,
@@ -124,6 +130,7 @@ impl Leader {
             has_applied: false,
             awake: false,
             clock: EntryClock::new(now.wall, now),
+            memory: MemoryBudget::default(),
             firing: ScheduleEvaluator::default(),
             dispatcher: Dispatcher::default(),
             drafts: Drafts::new(LEVEL_FLOOR),
@@ -186,6 +193,11 @@ impl Leader {
     /// workers keep their own timers. Overdue work is planned as soon as a majority agrees.
     pub const fn set_suspended(&mut self, suspended: bool) {
         self.pipeline.set_suspended(suspended);
+    }
+
+    /// Sets how far the following plans may let accepted work grow.
+    pub const fn set_memory(&mut self, memory: MemoryBudget) {
+        self.memory = memory;
     }
 
     /// Ends a turn by emitting the next history batch and the queued frames for workers.
@@ -300,7 +312,19 @@ impl Leader {
 
     /// The earliest timer, or fire time of a schedule that this leader can fire.
     fn next_timer(&self, state: &State) -> Option<Timestamp> {
-        let fire = state.fires().find(|(_, task)| !self.firing.is_blocked(task.serial));
+        let fire = state.fires().find(|(_, task)| self.can_fire(*task, state));
         fire.map(|(due, _)| due).into_iter().chain(state.next_wake()).min()
+    }
+
+    /// Whether this leader fires a schedule when it is due. One whose unfinished runs pile up waits
+    /// for memory, and then treats its missed fire times as it does after an outage.
+    fn can_fire(&self, task: RecordRef, state: &State) -> bool {
+        let piles_up = || {
+            let overlap = state.recurrence(task).map(|recurrence| recurrence.overlap);
+            matches!(overlap, Some(Overlap::Allow | Overlap::BufferAll))
+                && state.unfinished_runs(task) > 0
+        };
+        !self.firing.is_blocked(task.serial)
+            && (self.memory.admits(Growth::Runs, 0, state) || !piles_up())
     }
 }

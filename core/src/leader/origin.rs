@@ -96,6 +96,8 @@ pub enum Origin {
     Event {
         ticket: Ticket,
         id: Box<str>,
+        /// The leader, and not the client, has forbidden to buffer it.
+        lacks_memory: bool,
     },
     /// A fire time, or the correction of one. Planning.
     Fire {

@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::memory::Growth;
 use super::origin::Origin;
 use super::requests::admission::{PendingMutation, PendingTask};
 use super::requests::intake;
@@ -53,7 +54,7 @@ impl Leader {
             state.level()
         });
         self.roster.plan_level(at, state, &mut self.drafts);
-        self.workers.plan(now.mono, at, state, &mut self.drafts);
+        self.workers.plan(now.mono, at, state, self.memory, &mut self.drafts);
         self.roster.plan_addresses(at, state, &mut self.drafts);
         // Updates are proposed with a planning entry and wait with it. Each must see the other
         // applied, and a stream of updates would otherwise block planning.
@@ -110,7 +111,8 @@ impl Leader {
             return;
         }
         self.workers.plan_due(now.mono, at, state, &mut self.drafts, out);
-        self.dispatcher.plan(now.mono, at, state, &mut self.workers, &mut self.drafts);
+        let (workers, drafts) = (&mut self.workers, &mut self.drafts);
+        self.dispatcher.plan(now.mono, at, state, self.memory, workers, drafts);
         self.plan_fires(at, state, out);
         self.plan_waits(now, at, state);
         self.plan_backfills(at, state);
@@ -122,8 +124,7 @@ impl Leader {
     }
 
     fn plan_fires(&mut self, at: Timestamp, state: &State, out: &mut Outbox<Effect>) {
-        let firing = &self.firing;
-        let due = state.due_schedules(at, FIRES_MAX, |task| !firing.is_blocked(task.serial));
+        let due = state.due_schedules(at, FIRES_MAX, |task| self.can_fire(task, state));
         if due.is_empty() || (Bug::FloodDelaysFires.is_on() && self.pipeline.has_in_flight()) {
             return;
         }
@@ -169,12 +170,14 @@ impl Leader {
         }
     }
 
-    /// The backfills that can advance. P9.5: they wait while the history backlog is full.
+    /// The backfills that can advance. P9.5: they wait while the history backlog or the
+    /// memory is full.
     pub(super) fn due_backfills<'s>(
         &self,
         state: &'s State,
     ) -> impl Iterator<Item = DueBackfill<'s>> {
-        let full = intake::is_history_backlog_full(state, self.config.outbox_bytes_max);
+        let full = intake::is_history_backlog_full(state, self.config.outbox_bytes_max)
+            || !self.memory.admits(Growth::Runs, 0, state);
         let is_blocked = |backfill: &DueBackfill<'_>| self.firing.is_blocked(backfill.task.serial);
         state.due_backfills().filter(move |backfill| !full && !is_blocked(backfill))
     }
@@ -255,7 +258,9 @@ impl Leader {
                 start,
                 open,
                 archived_upstreams,
-                absent_as_of,
+                absent_as_of: absent_as_of.and_then(|it| it.as_of),
+                is_id_generated: absent_as_of.is_some_and(|it| it.is_generated)
+                    && state.level() >= crate::member::LEVEL_5,
                 trace: trace.as_stored(),
             };
             // A run that its own queue holds back delays no others. The id moves into the origin
@@ -284,13 +289,12 @@ impl Leader {
             Schedule::At(due) if *due <= at => (Start::At(*due), TaskStatus::Ready, None),
             Schedule::At(due) => (Start::At(*due), TaskStatus::Waiting, Some(*due)),
             Schedule::Recurring(recurrence) => {
+                let current = state.find(&task.id).and_then(|it| state.recurrence(it));
+                firing::check_new_rule(recurrence, current)?;
                 let (next, position) = match recurrence.details.calendar {
                     None => (self.firing.first(recurrence, at), Position::default()),
                     // `apply` answers a repeated submit, whatever has become of its calendars.
-                    Some(_)
-                        if state.find(&task.id).and_then(|it| state.recurrence(it))
-                            == Some(recurrence) =>
-                    {
+                    Some(_) if current == Some(recurrence) => {
                         let fires =
                             self.firing.calendar_fires(recurrence, state).map(|it| it.starting(at));
                         fires.map(|it| (it.peek(), it.position().clone())).unwrap_or_default()

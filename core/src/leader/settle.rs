@@ -176,8 +176,9 @@ impl Leader {
                 self.workers.sessions_mut().send_ack(session, token);
             }
             Origin::Write(write) => self.workers.on_written(&write, answer, state),
-            Origin::Event { ticket, id } => {
-                out.push(Effect::Reply { ticket, reply: event_reply(&id, answer, state) });
+            Origin::Event { ticket, id, lacks_memory } => {
+                let reply = event_reply(&id, answer, lacks_memory, state);
+                out.push(Effect::Reply { ticket, reply });
             }
             Origin::Register { instance } => {
                 self.workers.on_registered(now, instance, answer, state, out);

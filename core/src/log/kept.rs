@@ -41,6 +41,8 @@ pub struct KeptLog {
     headers: Vec<SegmentHeader>,
     /// The index of each live or kept snapshot.
     snapshots: BTreeSet<u64>,
+    /// The segments below this number have expired.
+    first_segment: u64,
 }
 
 impl KeptLog {
@@ -64,6 +66,11 @@ impl KeptLog {
     pub fn add_kept(&mut self, file: DataFile, bytes: u64, head: &[u8]) {
         self.sizes.insert(file, bytes);
         self.add_live(file, head);
+    }
+
+    /// Makes the segments below `number` excess at any limit, and the snapshots that need them.
+    pub const fn expire_before(&mut self, number: u64) {
+        self.first_segment = number;
     }
 
     /// The total size of the kept files.
@@ -93,7 +100,7 @@ impl KeptLog {
                 old_segments.push(*file);
                 bytes -= size;
             }
-            if bytes <= limit {
+            if bytes <= limit && first >= self.first_segment {
                 return [old_snapshots, old_segments].concat();
             }
         }

@@ -154,6 +154,18 @@ impl LogWriter {
         self.marked = self.tail.offset;
     }
 
+    /// Continues the log in a new segment of at most `bytes`, or in the spare one, and returns its
+    /// number. Upholds S158: the next snapshot then retires every entry so far, however small the
+    /// log is.
+    pub fn rotate(&mut self, bytes: u64, ops: &mut Vec<DiskOp>) -> u64 {
+        let len = bytes.min(self.segment_bytes).max(HEADER_BYTES + RECORD_HEAD as u64);
+        let number = self.roll(self.spare.unwrap_or(len), ops);
+        // Replay needs a snapshot to start from once the older files have expired.
+        self.replaced_at = None;
+        self.remove_obsolete(&[], ops);
+        number
+    }
+
     pub const fn is_marked(&self) -> bool {
         self.marked == self.tail.offset
     }
@@ -181,7 +193,7 @@ impl LogWriter {
     ) {
         if self.position() + len > self.tail.len {
             self.flush_buffer(buffer, ops);
-            self.roll(len, ops);
+            self.roll(self.segment_bytes.max(HEADER_BYTES + len), ops);
         }
         if buffer.bytes.is_empty() {
             buffer.at = self.position();
@@ -223,11 +235,11 @@ impl LogWriter {
         ops.push(DiskOp::Sync { file });
     }
 
-    /// Starts the next segment. The current one must be fully synced.
-    fn roll(&mut self, needed: u64, ops: &mut Vec<DiskOp>) {
+    /// Starts the next segment with `len` bytes, and returns its number. The current one must be
+    /// fully synced.
+    fn roll(&mut self, len: u64, ops: &mut Vec<DiskOp>) -> u64 {
         let tail = &mut self.tail;
         let number = tail.segments.back().map_or(1, |segment| segment.number) + 1;
-        let len = self.segment_bytes.max(HEADER_BYTES + needed);
         if self.spare.take() != Some(len) {
             ops.push(DiskOp::Create { file: DataFile::SegmentTemp(number), len });
         }
@@ -247,6 +259,7 @@ impl LogWriter {
         };
         install_segment(&header, ops);
         tail.segments.push_back(Segment { number, highest: 0 });
+        number
     }
 
     /// Preallocates the next segment once this one is half full, so no append waits for it.

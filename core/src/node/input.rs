@@ -104,6 +104,11 @@ pub enum Input {
     HistoryWanted {
         change: u64,
     },
+    /// The process has become short of memory, and accepted work may grow by `headroom` more bytes.
+    /// `None` ends the shortage. The host sends it after each change, also on a follower.
+    MemoryShort {
+        headroom: Option<u64>,
+    },
     /// Stop taking work, and transfer leadership if a follower can take it.
     Shutdown,
 }

@@ -78,6 +78,8 @@ pub struct Node {
     failures: RecentFailures,
     sampler: samples::Sampler,
     lag: Lag,
+    /// It outlasts a leadership, so that an election grants no further headroom.
+    memory: crate::leader::MemoryBudget,
     now: Now,
     // Scratch buffers, kept for their allocations.
     changes: Changes,
@@ -176,6 +178,7 @@ impl Machine for Node {
                 Some(leader) => leader.history.on_wanted(change),
                 None => self.announcer.want_history(change, &self.state),
             },
+            Input::MemoryShort { headroom } => self.memory.set(headroom, &self.state),
             Input::Shutdown => self.shutdown(),
         }
     }

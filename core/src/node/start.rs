@@ -57,6 +57,7 @@ impl Node {
             sampler: super::samples::Sampler::default(),
             snapshots,
             lag: super::Lag::default(),
+            memory: crate::leader::MemoryBudget::default(),
             fitness: Fitness::new(PeerVitals::new(boot_count), DigestChecker::new(digest_every)),
             announcer: Announcer::default(),
             membership_requests: super::MembershipRequests::default(),

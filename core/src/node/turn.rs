@@ -91,6 +91,7 @@ impl Node {
             .should_force_checkpoint(now.mono, self.state.applied_index());
         let asked = force_checkpoint && self.consensus.propose(Bytes::new()).is_ok();
         leader.set_suspended(split);
+        leader.set_memory(self.memory);
         let mut unknown = Vec::new();
         if is_below_floor {
             leader.plan_floor(&Vec::from_iter(self.consensus.members().voters()), &self.state);

@@ -7,6 +7,7 @@ use crate::writer::Cleanup;
 pub(super) async fn clean(database: &mut impl SweepBackend, work: Cleanup) -> Result<bool, String> {
     match work {
         Cleanup::Erasures => super::erase::slice(database).await,
+        Cleanup::UnusedSpace => Ok(false),
         Cleanup::AuditCopies => super::audit::copy_earlier(database).await,
         Cleanup::Audit { before } => super::audit::sweep(database, before).await,
     }

@@ -43,6 +43,9 @@ pub struct DefaultSweep {
 pub enum Cleanup {
     /// Erases the data of the tasks that clients have asked to erase.
     Erasures,
+    /// Removes what erasures have left in the unused space of the database's files. Only SQLite
+    /// does this.
+    UnusedSpace,
     /// Deletes the audit and wait entries from before a time.
     Audit { before: Timestamp },
     /// Copies the tasks of earlier bulk actions to `dtask_audit`. It needs feature level 4.

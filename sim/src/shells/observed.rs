@@ -82,6 +82,7 @@ const fn name(input: &Input) -> &'static str {
         Input::HistoryFailed { .. } | Input::HistoryForeign { .. } => "history failed",
         Input::HistorySeen { .. } => "history seen",
         Input::HistoryWanted { .. } => "history wanted",
+        Input::MemoryShort { .. } => "memory short",
         Input::Shutdown => "is to stop",
     }
 }

@@ -35,6 +35,10 @@ impl Dev {
         Self::start_in(folder, time)
     }
 
+    pub(crate) fn data(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
     /// Applies a file with this text, and returns the command's output and notes.
     pub(crate) fn apply(&self, text: &str, options: &[&str]) -> Result<String> {
         let file = self.folder.path().join("file.yaml").display().to_string();

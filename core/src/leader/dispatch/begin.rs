@@ -8,6 +8,7 @@ use core::cell::LazyCell;
 
 use super::{Pairing, Planner};
 use crate::leader::draft::Drafts;
+use crate::leader::memory::{Growth, MemoryBudget};
 use crate::leader::origin::Origin;
 use crate::leader::workers::Workers;
 use crate::limits;
@@ -22,6 +23,7 @@ pub(super) struct Starts<'a> {
     /// The classes that may begin.
     pub(super) classes: &'a [ClassId],
     pub(super) opens: &'a [Pairing],
+    pub(super) memory: MemoryBudget,
 }
 
 /// Begins the oldest ready runs of the classes, up to about 1,000 steps per entry (P1.5).
@@ -33,7 +35,7 @@ pub(super) fn plan(
     workers: &Workers,
     drafts: &mut Drafts,
 ) {
-    let Starts { planner, classes, opens } = starts;
+    let Starts { planner, classes, opens, memory } = starts;
     // While due alarms are pending, workflows that have already begun go first.
     if classes.is_empty() || state.is_plain() || state.has_overdue_alarms() {
         return;
@@ -75,10 +77,17 @@ pub(super) fn plan(
         }
     }
     runs.sort_unstable_by_key(|(run, _)| run.sequence);
-    let mut begun = 0;
+    let (mut begun, mut bytes) = (0, 0);
     for (ReadyRun { target, .. }, set) in runs {
+        if !memory.admits(Growth::TasksOf(target), bytes, state) {
+            continue;
+        }
         let workers: Vec<&str> = worker_sets[set].iter().map(|name| &**name).collect();
-        begun += 1 + workers.len() + state.steps_len(target);
+        let steps = workers.len() + state.steps_len(target);
+        begun += 1 + steps;
+        // A step is a task and a dependency. Each step of a broadcast copies the whole payload.
+        bytes += 2 * steps as u64 * limits::RECORD_COST
+            + (state.payload(target).len() * workers.len().max(1)) as u64;
         drafts.push(at, &Command::Begin { target, workers }, Origin::Begin);
         if begun >= limits::STEPS_MAX {
             return;

@@ -8,6 +8,7 @@ use super::observer::{DispatchEvent, DispatchObserver};
 use super::{Pairing, Planner, begin};
 use crate::id::{InstanceId, RecordRef};
 use crate::leader::draft::Drafts;
+use crate::leader::memory::MemoryBudget;
 use crate::leader::origin::Origin;
 use crate::leader::workers::Workers;
 use crate::leader::workers::sessions::Sessions;
@@ -67,6 +68,7 @@ impl Dispatcher {
         now: Instant,
         at: Timestamp,
         state: &State,
+        memory: MemoryBudget,
         workers: &mut Workers,
         drafts: &mut Drafts,
     ) {
@@ -80,7 +82,7 @@ impl Dispatcher {
         let pairings = self.planner.pair(at, state, sessions, OPENS_MAX);
         let beginning = self.planner.beginning(state, sessions);
         let starts =
-            begin::Starts { planner: &self.planner, classes: &beginning, opens: &pairings };
+            begin::Starts { planner: &self.planner, classes: &beginning, opens: &pairings, memory };
         begin::plan(now, at, state, starts, workers, drafts);
         self.next_start = state.next_start(at);
         self.report(DispatchEvent::Paired {

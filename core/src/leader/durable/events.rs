@@ -9,9 +9,9 @@ use crate::api::{Event, EventOutcome, Rejection, Reply};
 use crate::cursor::Put;
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
-use crate::leader::Leader;
 use crate::leader::origin::Origin;
 use crate::leader::requests::replies::refused;
+use crate::leader::{Leader, memory};
 use crate::limits;
 use crate::machine::Outbox;
 use crate::spec::durable;
@@ -31,9 +31,11 @@ impl Leader {
         if let Err(why) = check(event) {
             return out.push(Effect::reject(ticket, why));
         }
-        let (run, if_waiting, key) = (*run, *if_waiting, idempotency_key(event));
+        // An awaited event lets its run continue, while a buffered one only takes memory (S157).
+        let lacks_memory = self.memory.is_short() && !if_waiting;
+        let (run, if_waiting, key) = (*run, *if_waiting || lacks_memory, idempotency_key(event));
         let command = Command::SendEvent(SendEvent { target, run, name, value, if_waiting, key });
-        self.drafts.push(at, &command, Origin::Event { ticket, id: id.clone() });
+        self.drafts.push(at, &command, Origin::Event { ticket, id: id.clone(), lacks_memory });
     }
 }
 
@@ -63,8 +65,16 @@ pub(in crate::leader) fn idempotency_key(event: &Event) -> Option<RequestId<'_>>
     Some(RequestId { request, content: xxh3_64(&content), is_resend: event.retry })
 }
 
-pub(in crate::leader) fn event_reply(id: &str, answer: Applied, state: &State) -> Reply {
+pub(in crate::leader) fn event_reply(
+    id: &str,
+    answer: Applied,
+    lacks_memory: bool,
+    state: &State,
+) -> Reply {
     match answer {
+        Applied::Refused(Refusal::NotWaiting) if lacks_memory => {
+            Reply::Rejected(memory::rejection("events for which no run waits yet"))
+        }
         Applied::EventSent { delivered: true } => Reply::Event(EventOutcome::Delivered),
         Applied::EventSent { delivered: false } => Reply::Event(EventOutcome::Buffered),
         Applied::Refused(Refusal::NotFound) => Reply::missing(id, state),

@@ -10,6 +10,7 @@ use core::time::Duration;
 use crate::frame::LeaderFrame;
 use crate::id::{SessionId, Token};
 use crate::leader::draft::Drafts;
+use crate::leader::memory::{ADVICE, Growth, MemoryBudget};
 use crate::leader::origin::{Origin, ProposedWrite};
 use crate::leader::workers::leases::Leases;
 use crate::leader::workers::sessions::Sessions;
@@ -22,18 +23,35 @@ use crate::time::Timestamp;
 
 /// The size at which a frame of answers is full, well below `limits::MESSAGE_BYTES_MAX`.
 const ANSWER_BYTES_PER_FRAME: usize = 2 << 20;
+/// A step's result of this size is recorded even without memory, so that most runs can finish.
+const SMALL_RESULT_BYTES: usize = 4 << 10;
 
 /// The writes and answers of the current turn.
 #[derive(Debug, Default)]
 pub(in crate::leader) struct Writes {
     received: BTreeMap<Token, (SessionId, JournalWrite)>,
     answers: BTreeMap<SessionId, Vec<JournalWritten>>,
+    /// While memory is short, the bytes that each proposed write will add to the state.
+    growing: BTreeMap<Token, u64>,
 }
 
 impl Writes {
-    pub(in crate::leader) fn plan(&mut self, at: Timestamp, state: &State, drafts: &mut Drafts) {
+    pub(in crate::leader) fn plan(
+        &mut self,
+        at: Timestamp,
+        state: &State,
+        memory: MemoryBudget,
+        drafts: &mut Drafts,
+    ) {
         for (token, (session, write)) in core::mem::take(&mut self.received) {
             let JournalWrite { sequence, changes, .. } = &write;
+            if memory.is_short()
+                && let Err(error) = self.reserve(&write, memory, state)
+            {
+                let sequence = *sequence;
+                self.answer(session, JournalWritten { token, sequence, result: Err(error) });
+                continue;
+            }
             let pending = changes.entries.iter().filter(|it| it.is_wait());
             let waits = pending.map(|entry| entry.name.clone()).collect();
             let first = changes.entries.iter().find(|it| it.kind != EntryKind::Change);
@@ -46,6 +64,40 @@ impl Writes {
             drafts.reserve_records(changes.entries.len() + forgotten);
             drafts.push(at, &Command::Write(Box::new(write)), Origin::Write(Box::new(proposed)));
         }
+    }
+
+    /// Charges a write to the budget, or refuses it if it has children or a large result (S157).
+    fn reserve(
+        &mut self,
+        JournalWrite { token, changes, .. }: &JournalWrite,
+        memory: MemoryBudget,
+        state: &State,
+    ) -> Result<(), JournalError> {
+        let Some(attempt) = state.open_attempt(*token) else { return Ok(()) };
+        let of_kind = |kind| changes.entries.iter().filter(move |entry| entry.kind == kind);
+        let admits = |growth| memory.admits(growth, self.growing.values().sum(), state);
+        let children = of_kind(EntryKind::Child).count() as u64;
+        let has_large_result =
+            of_kind(EntryKind::Step).any(|it| it.value.len() > SMALL_RESULT_BYTES);
+        if children > 0 && !admits(Growth::TasksOf(attempt.target)) {
+            // A divergence frees the slot for the earlier children, and uses no retry.
+            let error = JournalError::transient(&format!(
+                "QUEUE_FULL: the leader is short of memory, so further children start after other \
+                 tasks have finished; {ADVICE}"
+            ));
+            return Err(JournalError { diverged: true, ..error });
+        } else if has_large_result && !admits(Growth::Results) {
+            // The step has run, and a divergence would repeat its effect without end.
+            return Err(JournalError::transient(&format!(
+                "QUEUE_FULL: the leader is short of memory, and cannot record a result of more \
+                 than {} KiB; {ADVICE}",
+                SMALL_RESULT_BYTES >> 10
+            )));
+        } else if children > 0 || has_large_result {
+            let values: usize = changes.entries.iter().map(|entry| entry.value.len()).sum();
+            self.growing.insert(*token, values as u64 + children * limits::RECORD_COST);
+        }
+        Ok(())
     }
 
     pub(in crate::leader) fn flush(&mut self, sessions: &mut Sessions) {
@@ -106,6 +158,7 @@ impl Writes {
         state: &State,
     ) {
         let ProposedWrite { session, token, sequence, waits, child, .. } = write;
+        self.growing.remove(token);
         let result = match answer {
             Applied::Refused(refusal) => Err(refusal),
             // A later command of the entry can have closed the attempt.

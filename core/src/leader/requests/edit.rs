@@ -8,8 +8,9 @@ use super::revive::known_fire_time;
 use crate::api::{BackfillRange, ExpectedVersion, Mutation, Rejection, Reply};
 use crate::effect::Effect;
 use crate::id::{RecordRef, Ticket};
-use crate::leader::Leader;
+use crate::leader::firing::check_new_rule;
 use crate::leader::origin::Origin;
+use crate::leader::{Leader, memory};
 use crate::machine::Outbox;
 use crate::spec::calendars::Position;
 use crate::spec::{NewTask, Recurrence, Schedule};
@@ -40,12 +41,24 @@ impl Leader {
         if is_other || expected.revision.is_some_and(|revision| revision > is) {
             return out.push(Effect::reject(ticket, Rejection::Revision { is }));
         }
+        // S157: unfinished runs keep the old payload, so any new one adds to it.
+        let old = state.payload(target);
+        if self.memory.is_short()
+            && (task.payload.len() > old.len()
+                || state.unfinished_runs(target) > 0 && task.payload != old)
+        {
+            let full = memory::rejection("edits whose payload needs more");
+            return out.push(Effect::reject(ticket, full));
+        }
         let current = state.recurrence(target);
         let recurs = matches!(task.schedule, Schedule::Recurring(_));
         let (start, skipped) = match (&task.schedule, current) {
             (Schedule::Now, None) => (Start::Ready, DueFireAction::NotDue),
             (Schedule::At(due), None) => (Start::At(*due), DueFireAction::NotDue),
             (Schedule::Recurring(recurrence), Some(current)) => {
+                if let Err(why) = check_new_rule(recurrence, Some(current)) {
+                    return out.push(Effect::reject(ticket, why));
+                }
                 let same = !state.edit_reschedules(target, recurrence);
                 let skipped = match same {
                     true => DueFireAction::NotDue,
@@ -154,7 +167,7 @@ impl Leader {
     ) -> DueFireAction {
         let Some(due) = state.due_time(target, at) else { return DueFireAction::NotDue };
         // A fire time that an edit of a calendar is about to move must not be skipped instead.
-        let fires = state.is_firing(target) && !self.firing.is_blocked(target.serial)
+        let fires = state.is_firing(target) && self.can_fire(target, state)
             || self.firing.replan(target, state, at).is_some();
         if fires && (self.pipeline.is_suspended() || self.pipeline.backoff_until().is_some()) {
             // Planning is stopped, perhaps because of this fire time. The update does not wait.
@@ -223,6 +236,7 @@ impl Leader {
                 ));
             }
         };
+        self.firing.check_backfill_is_covered(recurrence, state, range.from..end)?;
         let first = match recurrence.details.calendar {
             Some(_) => self
                 .firing

@@ -19,6 +19,7 @@ use core::time::Duration;
 
 use super::confirm::Unconfirmed;
 use super::draft::Drafts;
+use super::memory::MemoryBudget;
 use crate::api::{Rejection, Reply};
 use crate::effect::{Effect, LogEvent};
 use crate::frame::{AttemptReport, LeaderFrame, WorkerFrame};
@@ -97,8 +98,15 @@ impl Workers {
     }
 
     /// Drafts the commands that never wait: journal writes, reports, registrations and retirements.
-    pub(super) fn plan(&mut self, now: Instant, at: Timestamp, state: &State, drafts: &mut Drafts) {
-        self.writes.plan(at, state, drafts);
+    pub(super) fn plan(
+        &mut self,
+        now: Instant,
+        at: Timestamp,
+        state: &State,
+        memory: MemoryBudget,
+        drafts: &mut Drafts,
+    ) {
+        self.writes.plan(at, state, memory, drafts);
         self.reports.plan(at, state, &self.leases, drafts);
         self.registry.plan(now, at, state, &self.sessions, drafts);
     }

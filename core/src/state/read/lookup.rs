@@ -7,6 +7,7 @@ use crate::limits;
 use crate::member::NodeInfo;
 use crate::spec::Profile;
 use crate::spec::StopReason;
+use crate::spec::role::Role;
 use crate::state::State;
 use crate::state::index::table::id_hash;
 use crate::state::rows::attempts::Attempt;
@@ -88,6 +89,27 @@ impl State {
     /// The size of all record bodies, retained payloads and attempt results in memory.
     pub const fn held_bytes(&self) -> u64 {
         self.records.totals().bytes + self.attempts.bytes()
+    }
+
+    /// The approximate memory of all unfinished tasks and runs. A workflow's steps count from its
+    /// start, before their tasks exist.
+    pub const fn unfinished_bytes(&self) -> u64 {
+        let (totals, conditions) = (self.records.totals(), self.records.all_conditions());
+        let parts = (self.records() + conditions.dependencies_len()) as u64 - totals.finished;
+        parts * crate::limits::RECORD_COST
+            + (totals.bytes - totals.finished_bytes)
+            + conditions.journals_cost()
+    }
+
+    /// The payload of a task or run.
+    pub fn payload(&self, record: RecordRef) -> &[u8] {
+        self.records.payload_of(record.slot)
+    }
+
+    /// How many workflows and durable runs a run descends from.
+    pub fn depth(&self, run: RecordRef) -> u64 {
+        let Some((depth, root)) = (0..).zip(self.lineage(run)).last() else { return 0 };
+        depth + u64::from(self.id_of(root).is_some_and(|id| Role::of(id) != Role::Submitted))
     }
 
     /// The task with this id, if it is in memory. A finished task stays until history has stored

@@ -104,6 +104,8 @@ pub(crate) struct RunConditionsTable {
     awaited: BTreeMap<Serial, BTreeSet<(Slot, usize)>>,
     /// The total size of all results. Derived.
     result_bytes: usize,
+    /// The number of dependencies of all runs. Derived.
+    dependencies_len: usize,
     /// The memory of all journals. Derived.
     journals_cost: u64,
     /// The part of it that is the last attempts of runs that are ending. Derived.
@@ -310,6 +312,10 @@ impl RunConditionsTable {
         limits::UPSTREAM_BYTES_PER_RUN_MAX.saturating_sub(own).min(all)
     }
 
+    pub(crate) const fn dependencies_len(&self) -> usize {
+        self.dependencies_len
+    }
+
     pub(crate) const fn journals_cost(&self) -> u64 {
         self.journals_cost
     }
@@ -365,7 +371,10 @@ impl RunConditionsTable {
         }
         match conditions.dependencies.get_mut(index) {
             Some(stored) => *stored = dependency,
-            None => conditions.dependencies.push(dependency),
+            None => {
+                conditions.dependencies.push(dependency);
+                self.dependencies_len += 1;
+            }
         }
     }
 
@@ -375,6 +384,7 @@ impl RunConditionsTable {
             self.unindex_dependency(slot, index);
         }
         let Some(removed) = self.by_slot.remove(&slot) else { return };
+        self.dependencies_len -= removed.dependencies.len();
         let (word, bit) = bit_of(slot);
         self.present[word] &= !bit;
         if let Some(at) = removed.head.alarm {
@@ -410,6 +420,7 @@ impl RunConditionsTable {
         self.alarms.len() == self.all().filter(|(_, it)| it.head.alarm.is_some()).count()
             && self.awaited.values().map(BTreeSet::len).sum::<usize>()
                 == parts().filter_map(Dependency::awaits).count()
+            && self.dependencies_len == parts().count()
             && self.result_bytes == parts().map(Dependency::bytes).sum::<usize>()
             && self.all().all(|(slot, _)| self.get(slot).is_some())
             && journals().all(|(_, journal)| journal.is_consistent())

@@ -8,6 +8,7 @@ mod row;
 mod spans;
 mod statements;
 mod stats;
+mod vacuum;
 mod writer;
 
 use std::path::Path;

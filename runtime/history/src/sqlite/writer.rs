@@ -13,6 +13,7 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension as _, params, params_fro
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::file::{OpenFiles, prepare};
+use super::vacuum::Vacuum;
 use super::{connect, migration_options, spans, statements, stats};
 use crate::claim::{check_cluster, cluster_text, fresh_epoch};
 use crate::default_sweep::{self, PagedSweep};
@@ -36,6 +37,7 @@ pub struct SqliteWriter {
     /// The retention sweep's position between slices.
     sweep_position: i64,
     rejected_at: Option<Timestamp>,
+    vacuum: Vacuum,
 }
 
 #[derive(Debug)]
@@ -53,7 +55,7 @@ struct CursorRow {
 impl SqliteWriter {
     /// Does not open the file yet. The first leader to open it creates it.
     pub const fn new(path: PathBuf) -> Self {
-        Self { path, open: None, sweep_position: 0, rejected_at: None }
+        Self { path, open: None, sweep_position: 0, rejected_at: None, vacuum: Vacuum::new() }
     }
 
     /// Runs one statement on a new connection, outside any batch. Returns whether it changed a row.
@@ -330,6 +332,13 @@ impl HistoryWriter for SqliteWriter {
 
     async fn clean(&mut self, work: Cleanup) -> Result<bool, WriteError> {
         let Some(open) = &mut self.open else { return Ok(false) };
+        match work {
+            Cleanup::Erasures => Vacuum::request(&open.connection).map_err(unavailable)?,
+            Cleanup::UnusedSpace => {
+                self.vacuum.run(&open.connection, &self.path).map_err(unavailable)?;
+            }
+            Cleanup::Audit { .. } | Cleanup::AuditCopies => {}
+        }
         cleanup::clean(&mut open.connection, work).await.map_err(WriteError::Unavailable)
     }
 

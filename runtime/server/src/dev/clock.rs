@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::print_line;
 use super::welcome::{RETRY, TIMEOUT};
+use crate::serve::expiry::Expiry;
 use crate::serve::manual_clock::ManualClock;
 
 /// Waits until `count` workers have connected. Until then, the clock would pass their tasks.
@@ -37,16 +38,20 @@ pub(super) async fn wait_for_workers(server: &str, count: u32) {
 }
 
 /// Runs clock commands until stdin closes, which means that the parent test is over.
-pub(super) async fn run_commands(clock: &ManualClock) {
+pub(super) async fn run_commands(clock: &ManualClock, expiry: &mut Expiry) {
     let (read, mut lines) = mpsc::channel(1);
     // The read cannot be interrupted, so it needs a thread that the runtime does not wait for.
     std::thread::spawn(move || {
         std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| read.blocking_send(line))
     });
+    expiry.step(clock.now()).await;
     while let Some(line) = lines.recv().await {
         match parse_target(line.trim(), clock.now()) {
             Ok(time) if clock.advance_to(time).await.is_err() => return,
-            Ok(_) => print_line(&format!("clock {}", clock.now())),
+            Ok(_) => {
+                expiry.step(clock.now()).await;
+                print_line(&format!("clock {}", clock.now()));
+            }
             Err(wrong) => print_line(&format!("clock error: {}; {}", wrong.detail, wrong.hint)),
         }
     }

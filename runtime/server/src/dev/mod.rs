@@ -21,13 +21,12 @@ use dtask_worker::{Handlers, WorkConfig};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::serve::ServeError;
 use crate::serve::config::ThreadLayout;
 use crate::serve::config::{HistoryChoice, Listen, ServeConfig, connection_limit};
 use crate::serve::manual_clock::ManualClock;
-use crate::serve::node;
 use crate::serve::node::RunningNode;
 use crate::serve::probe::probe;
+use crate::serve::{ServeError, expiry, memory, node};
 
 #[derive(Clone, Debug)]
 pub struct DevConfig {
@@ -81,6 +80,8 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
     let (stop, stopping) = watch::channel(false);
     let mut workers = start_workers(&config, &servers, &stopping);
     let addresses = addresses(&config, &nodes);
+    let handles = nodes.iter().map(|node| node.handle.clone()).collect();
+    let mut expiries: Vec<_> = nodes.iter_mut().filter_map(|node| node.expiry.take()).collect();
     let ended = {
         let life = async {
             // Programs start to submit as soon as they have read the addresses.
@@ -91,9 +92,13 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
             match &clock {
                 Some(clock) => {
                     clock::wait_for_workers(&servers[0], config.workers).await;
-                    clock::run_commands(clock).await;
+                    clock::run_commands(clock, &mut expiries[0]).await;
                 }
-                None => match welcome_and_wait(&config, &servers, new).await {},
+                None => tokio::select! {
+                    biased;
+                    never = welcome_and_wait(&config, &servers, new) => match never {},
+                    never = expiry::watch(expiries) => match never {},
+                },
             }
         };
         tokio::pin!(life, shutdown);
@@ -102,6 +107,7 @@ pub async fn run(config: DevConfig, shutdown: impl Future<Output = ()>) -> Resul
             () = &mut shutdown => None,
             at = first_stopped(&mut nodes) => Some(at),
             () = &mut life => None,
+            never = memory::watch(handles) => match never {},
         }
     };
     print_line(
@@ -156,11 +162,14 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<RunningNode>, Option<ManualClo
     }
     let sockets = grpc.into_iter().zip(http);
     let mut clock = None;
-    let mut start = |node| {
+    let mut start = |mut node| {
+        memory::fit_defaults(&mut node, config.nodes);
         let running;
         (running, clock) = node::start_for(node, &config.allowed_users, config.clock)?;
         Ok::<_, ServeError>(running)
     };
+    // The file is beside the data directories, so a new one is never an accident of the path.
+    let history = std::path::absolute(config.dir.join("history.db"))?;
     let nodes = (1..).zip(sockets).map(|(id, (grpc, http))| {
         start(ServeConfig {
             id: NodeId(id),
@@ -175,7 +184,7 @@ fn start_nodes(config: &DevConfig) -> Result<(Vec<RunningNode>, Option<ManualClo
             http_names: config.http_names.clone(),
             connections_max,
             threads: ThreadLayout::SMALLEST,
-            history: HistoryChoice::Sqlite(config.dir.join("history.db")),
+            history: HistoryChoice::Sqlite(history.clone()),
             outbox_bytes_max: limits::OUTBOX_BYTES_MAX,
             history_delay: None,
             max_level: None,

@@ -69,6 +69,7 @@ impl HistoryHandle {
             last_error: None,
             opened: None,
             passes: RetentionPasses::default(),
+            unerased: None,
         };
         spawn(thread.run())?;
         Ok(Self { commands, report })
@@ -144,6 +145,8 @@ struct HistoryThread<W> {
     /// The epoch that was last logged as opened, so that reopening the same database logs nothing.
     opened: Option<u64>,
     passes: RetentionPasses,
+    /// The trouble to report while erased data cannot be removed from the database's files.
+    unerased: Option<String>,
 }
 
 impl<W: HistoryWriter> HistoryThread<W> {
@@ -191,10 +194,11 @@ impl<W: HistoryWriter> HistoryThread<W> {
                 }
             }
             let mut sweep_at = Instant::now() + SWEEP_EVERY;
-            let mut is_erasing = false;
+            // An earlier leader may have left erasures unfinished.
+            let mut is_erasing = true;
             loop {
-                self.report_rejected();
-                is_erasing = is_erasing && has_more(self.writer.clean(Cleanup::Erasures).await);
+                self.report_troubles();
+                is_erasing = is_erasing && self.erase().await;
                 if sweep_at <= Instant::now() && !self.sweep().await {
                     sweep_at = Instant::now() + SWEEP_EVERY;
                 }
@@ -246,17 +250,31 @@ impl<W: HistoryWriter> HistoryThread<W> {
     }
 
     /// A trouble expires unless it is reported again, so this runs at least every [`PING_INTERVAL`].
-    fn report_rejected(&self) {
+    fn report_troubles(&self) {
         if let (Some(report), Some(at)) = (self.report.get(), self.writer.rejected_at())
             && dtask_client::api::when::now().since(at) < REPORT_REJECTED_FOR
         {
             report(REJECTED);
         }
+        if let (Some(report), Some(trouble)) = (self.report.get(), &self.unerased) {
+            report(trouble);
+        }
+    }
+
+    /// Runs one slice of the erasures, and returns whether more is due.
+    async fn erase(&mut self) -> bool {
+        if has_more(self.writer.clean(Cleanup::Erasures).await) {
+            return true;
+        }
+        let error = self.writer.clean(Cleanup::UnusedSpace).await.err();
+        self.unerased =
+            error.map(|it| format!("erased data remains in the history database: {it}"));
+        false
     }
 
     /// Runs one slice of a retention sweep, and returns whether more is due.
     async fn sweep(&mut self) -> bool {
-        has_more(self.writer.clean(Cleanup::Erasures).await)
+        self.erase().await
             || has_more(self.writer.sweep(dtask_client::api::when::now()).await)
             || has_more(sweep_audit(&mut self.writer, &self.node).await)
             || has_more(self.writer.clean(Cleanup::AuditCopies).await)

@@ -1,6 +1,7 @@
 //! Records whether this process is short of memory, and refuses new work while it is.
 //!
-//! The flag is global because the memory limit applies to the process. Only `dtask serve` sets it.
+//! The flag is global because the memory limit applies to the process. `dtask serve` and
+//! `dtask dev` set it. The leader limits the growth of work that is already accepted.
 
 use std::fmt;
 use std::sync::{PoisonError, RwLock};
@@ -27,8 +28,8 @@ impl fmt::Display for Shortage {
             Self::Process { limit } => write!(
                 f,
                 "the node has used the share of its {} MiB memory limit that is available for \
-                 tasks, and rejects new tasks; add workers, cancel tasks, or give every node \
-                 more memory",
+                 tasks, so it rejects new tasks and may delay workflows and children; add workers, \
+                 cancel tasks, or give every node more memory",
                 limit >> 20
             ),
             Self::Cgroup { limit } => write!(

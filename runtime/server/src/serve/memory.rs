@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dtask_core::api::{Reply, Request};
 use dtask_core::limits;
+use dtask_core::node::Input;
 
 use super::cgroup::{self, Cgroup};
 use super::config::ServeConfig;
@@ -23,6 +24,10 @@ const PROCESS_PERCENT_MAX: u64 = 60;
 const STEP_PERCENT: u64 = 2;
 /// New work is also refused when all processes of the cgroup together use this percentage.
 const CGROUP_PERCENT: u64 = 90;
+/// While new work is refused, accepted work may grow by this percentage of the limit.
+const HEADROOM_PERCENT: u64 = 10;
+/// The same while the whole cgroup is close to the limit.
+const CGROUP_HEADROOM_PERCENT: u64 = 2;
 /// The default size of the history backlog is at most this percentage of the limit.
 const HISTORY_PERCENT: u64 = 25;
 /// A Raft log of this percentage of the limit is large enough for a snapshot.
@@ -35,9 +40,10 @@ const INTERVAL_RELAXED: Duration = Duration::from_millis(500);
 /// The process is far from its limit if it can grow by this much before it refuses work.
 const RELAXED_BYTES: u64 = 1 << 30;
 
-/// Lowers the default sizes of a node's buffers to fit its memory limit, if it has one.
-pub(super) fn fit_defaults(config: &mut ServeConfig) {
-    let Some(Cgroup { limit, .. }) = Cgroup::find(Path::new("/")) else { return };
+/// Lowers the default sizes of a node's buffers to fit its part of the memory limit, which
+/// `nodes` nodes of this process share. Returns the limit, if there is one.
+pub(crate) fn fit_defaults(config: &mut ServeConfig, nodes: u32) -> Option<u64> {
+    let limit = Cgroup::find(Path::new("/"))?.limit / u64::from(nodes);
     // Results and fire times keep adding to the history backlog while new work is refused.
     if config.outbox_bytes_max == limits::OUTBOX_BYTES_MAX {
         config.outbox_bytes_max = percent(limit, HISTORY_PERCENT)
@@ -46,6 +52,10 @@ pub(super) fn fit_defaults(config: &mut ServeConfig) {
     // The log since the last snapshot is in memory, and must not reach the threshold by itself.
     let log = percent(limit, LOG_PERCENT).min(limits::SNAPSHOT_LOG_BYTES_MIN);
     config.snapshot_log_bytes_min.get_or_insert(log);
+    Some(limit)
+}
+
+pub(super) fn log_limit(limit: u64, config: &ServeConfig) {
     tracing::info!(
         limit_mib = limit >> 20,
         refuses_work_at_mib = percent(limit, PROCESS_PERCENT) >> 20,
@@ -54,21 +64,38 @@ pub(super) fn fit_defaults(config: &mut ServeConfig) {
     );
 }
 
-/// Measures memory use until it is dropped. The limit is read each time, because it can change.
-pub(super) async fn watch(node: NodeHandle) -> Infallible {
-    let (root, mut gate) = (Path::new("/"), Gate::default());
+/// Measures memory use until it is dropped, and reports each change to the nodes of this process.
+/// The limit is read each time, because it can change.
+pub(crate) async fn watch(nodes: Vec<NodeHandle>) -> Infallible {
+    let (mut gate, mut reported) = (Gate::default(), None);
     loop {
-        let Some(cgroup) = Cgroup::find(root) else {
-            memory::set(None);
-            tokio::time::sleep(INTERVAL_RELAXED).await;
-            continue;
-        };
-        let (limit, process) = (cgroup.limit, cgroup::process_memory(root));
-        let threshold = percent(limit, PROCESS_PERCENT);
-        let tasks = if process < threshold { 0 } else { tasks_in_memory(&node).await };
-        memory::set(gate.update(Sample { limit, process, cgroup: cgroup.used(), tasks }));
-        let is_far = process + RELAXED_BYTES < threshold;
-        tokio::time::sleep(if is_far { INTERVAL_RELAXED } else { INTERVAL }).await;
+        let (shortage, interval) = measure(&mut gate, &nodes[0]).await;
+        memory::set(shortage);
+        if std::mem::replace(&mut reported, shortage) != shortage {
+            let headroom = shortage.map(|it| headroom(it) / nodes.len() as u64);
+            for node in &nodes {
+                let _or_stopped = node.send(Input::MemoryShort { headroom }).await;
+            }
+        }
+        tokio::time::sleep(interval).await;
+    }
+}
+
+/// Returns the current shortage, and the time until the next measurement.
+async fn measure(gate: &mut Gate, node: &NodeHandle) -> (Option<Shortage>, Duration) {
+    let root = Path::new("/");
+    let Some(cgroup) = Cgroup::find(root) else { return (None, INTERVAL_RELAXED) };
+    let (limit, process) = (cgroup.limit, cgroup::process_memory(root));
+    let threshold = percent(limit, PROCESS_PERCENT);
+    let tasks = if process < threshold { 0 } else { tasks_in_memory(node).await };
+    let shortage = gate.update(Sample { limit, process, cgroup: cgroup.used(), tasks });
+    (shortage, if process + RELAXED_BYTES < threshold { INTERVAL_RELAXED } else { INTERVAL })
+}
+
+const fn headroom(shortage: Shortage) -> u64 {
+    match shortage {
+        Shortage::Process { limit } => percent(limit, HEADROOM_PERCENT),
+        Shortage::Cgroup { limit } => percent(limit, CGROUP_HEADROOM_PERCENT),
     }
 }
 

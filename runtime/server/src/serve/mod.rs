@@ -14,6 +14,8 @@ pub mod config;
 #[cfg(not(madsim))]
 mod error;
 #[cfg(not(madsim))]
+pub(crate) mod expiry;
+#[cfg(not(madsim))]
 mod history;
 #[cfg(not(madsim))]
 mod join;
@@ -23,7 +25,7 @@ mod listen;
 #[cfg(not(madsim))]
 pub mod manual_clock;
 #[cfg(not(madsim))]
-mod memory;
+pub(crate) mod memory;
 #[cfg(not(madsim))]
 mod monitor;
 #[cfg(not(madsim))]

@@ -14,10 +14,11 @@ use tokio::sync::watch;
 
 use super::config::{HistoryChoice, ServeConfig};
 use super::error::{ServeError, opened};
+use super::expiry::Expiry;
 use super::join::{LostDirectory, StartRole};
 use super::lifecycle::NodeParts;
 use super::manual_clock::{ClockControl, ManualClock, ManualClockNode};
-use super::{history, join, lifecycle, memory, replace, upgrade};
+use super::{expiry, history, join, lifecycle, memory, replace, upgrade};
 use crate::edge::authn::allowed_users::AllowedUsers;
 use crate::edge::connections::ConnectionLimiter;
 use crate::edge::listener::Socket;
@@ -36,6 +37,9 @@ pub struct RunningNode {
     pub grpc: SocketAddr,
     /// The bound HTTP address.
     pub http: SocketAddr,
+    pub(crate) handle: NodeHandle,
+    /// The owner of the node takes and runs it.
+    pub(crate) expiry: Option<Expiry>,
     stop: watch::Sender<bool>,
     /// Closes when the node's threads have ended.
     alive: watch::Receiver<()>,
@@ -60,11 +64,14 @@ pub async fn run(
         () = &mut shutdown => return Ok(()),
         entered = join::enter(&mut config, &client, lost) => entered?,
     };
-    memory::fit_defaults(&mut config);
+    if let Some(limit) = memory::fit_defaults(&mut config, 1) {
+        memory::log_limit(limit, &config);
+    }
     let (others, configured, log) = (join::others(&config), config.id, lost.log(&config)?);
     let data = config.data.clone();
     let (handle, inbox) = inbox();
     let mut node = start_with(config, allowed_users, &log, (handle.clone(), inbox), None)?;
+    let expiry = Vec::from_iter(node.expiry.take());
     let (id, own) = (node.id, node.grpc.to_string());
     let left_out = async {
         match entered {
@@ -87,7 +94,8 @@ pub async fn run(
         () = left_out => Some(Err(ServeError::LeftOut)),
         error = upgrade::wait_for_old_peer(&client, handle.clone()) => Some(Err(error)),
         () = shutdown => Some(Ok(())),
-        never = memory::watch(handle.clone()) => match never {},
+        never = memory::watch(vec![handle.clone()]) => match never {},
+        never = expiry::watch(expiry) => match never {},
         never = replace => match never {},
     };
     node.stop();
@@ -173,6 +181,7 @@ fn start_with(
     let own_http = config.advertise_http.unwrap_or_else(|| http.to_string());
     let admin = authenticator.tls().and_then(|_| super::auth::admin_socket(&config.data));
     let limiter = ConnectionLimiter::new(config.connections_max, authenticator);
+    let expiry = Some(Expiry::new(handle.clone(), opened.store.rotations()));
     let parts = ThreadParts {
         id,
         data: config.data,
@@ -183,10 +192,11 @@ fn start_with(
         max_level: config.max_level,
         snapshot_log_bytes_min: config.snapshot_log_bytes_min,
         opened,
-        handle,
+        handle: handle.clone(),
         inbox,
         history,
         has_default_history: matches!(config.history, HistoryChoice::Unspecified),
+        has_relative_history: matches!(&config.history, HistoryChoice::Sqlite(it) if it.is_relative()),
         grpc: Socket { listener: grpc_socket, admin, limiter: limiter.clone() },
         http: Socket { listener: http_socket, admin: None, limiter },
         names,
@@ -196,7 +206,7 @@ fn start_with(
         let _alive = alive;
         run_thread(parts, clock_control, stopping)
     })?;
-    Ok(RunningNode { id, grpc, http, stop, alive: life, thread })
+    Ok(RunningNode { id, grpc, http, handle, expiry, stop, alive: life, thread })
 }
 
 impl RunningNode {
@@ -244,6 +254,7 @@ struct ThreadParts {
     inbox: Inbox,
     history: history::HistoryPorts,
     has_default_history: bool,
+    has_relative_history: bool,
     grpc: Socket,
     http: Socket,
     names: AllowedHosts,
@@ -314,6 +325,7 @@ fn node_config(parts: &ThreadParts, incarnation: Incarnation) -> NodeConfig {
     node.outbox_bytes_max = parts.outbox_bytes_max;
     node.history_pacing.delay = parts.history_delay.unwrap_or(node.history_pacing.delay);
     node.has_default_history = parts.has_default_history;
+    node.has_relative_history = parts.has_relative_history;
     node.max_level = parts.max_level.unwrap_or(node.max_level);
     if let Some(bytes) = parts.snapshot_log_bytes_min {
         node.snapshot_log_bytes_min = bytes;
@@ -334,8 +346,8 @@ mod tests {
             panic!("two open attempts for one run");
         });
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let node =
-            RunningNode { id: NodeId(7), grpc: address, http: address, stop, alive: life, thread };
+        let (id, grpc, http, handle) = (NodeId(7), address, address, inbox().0);
+        let node = RunningNode { id, grpc, http, handle, expiry: None, stop, alive: life, thread };
         let error = node.join().expect_err("it has panicked");
         assert!(error.to_string().contains("node 7"), "{error}");
         assert_eq!(error.exit_code(), 1);

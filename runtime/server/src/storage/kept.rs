@@ -50,12 +50,14 @@ impl Keeper {
     }
 }
 
-/// Deletes the oldest kept files when they exceed their limit or the disk is nearly full.
+/// Deletes the oldest kept files when they expire, exceed their limit or the disk is nearly full.
 #[derive(Debug)]
 pub(super) struct Pruner {
     data: PathBuf,
     limit: u64,
     reserve: u64,
+    /// The segments below this number have expired.
+    first_segment: u64,
     /// Whether the last pass may have left any file.
     has_files: bool,
     /// Whether the reserve, and not the limit, bounded the last pass.
@@ -68,6 +70,7 @@ impl Pruner {
             data: data.to_owned(),
             limit: options.keep_bytes,
             reserve: options.keep_reserve_bytes,
+            first_segment: 0,
             has_files: false,
             is_short_of_space: false,
         }
@@ -85,6 +88,11 @@ impl Pruner {
         }
     }
 
+    pub(super) fn expire_before(&mut self, first_segment: u64) {
+        self.first_segment = first_segment;
+        self.prune();
+    }
+
     pub(super) fn prune(&mut self) {
         let kept = self.data.join(KEPT_DIRECTORY);
         self.has_files = exists(&kept)
@@ -97,6 +105,7 @@ impl Pruner {
     /// Returns whether any file remains.
     fn delete_excess(&mut self, kept: &Path) -> io::Result<bool> {
         let (mut log, mut count) = (KeptLog::default(), 0);
+        log.expire_before(self.first_segment);
         // The live files come first, so that a file that moves meanwhile is seen at least once.
         visit(&self.data, |file, _, head| log.add_live(file, head))?;
         visit(kept, |file, bytes, head| {

@@ -20,6 +20,8 @@ mod options;
 #[cfg(not(madsim))]
 mod restore;
 #[cfg(not(madsim))]
+mod rotations;
+#[cfg(not(madsim))]
 mod snapshot_job;
 #[cfg(not(madsim))]
 mod snapshots;
@@ -41,3 +43,5 @@ pub use open::{LogStore, OpenedLog, open, prepare_join, record_join};
 pub use options::{KEEP_LOG_BYTES_DEFAULT, RaftLogOptions};
 #[cfg(not(madsim))]
 pub use restore::{PendingRestore, has_log, is_empty, read_offline, restore};
+#[cfg(not(madsim))]
+pub use rotations::Rotations;

@@ -1,6 +1,7 @@
 //! Opens or creates a data directory, and returns the [`LogStore`] that writes to it.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 
@@ -16,9 +17,10 @@ use super::directory::{Directory, DiskError};
 use super::error::OpenError;
 use super::kept::{self, Keeper, Pruner};
 use super::options::{FIRST_SEGMENT_BYTES, RaftLogOptions, fresh_incarnation};
+use super::rotations::Rotations;
 use super::snapshot_job::SnapshotJob;
 use super::snapshots::SnapshotReader;
-use super::thread::DurableSender;
+use super::thread::{DurableSender, LogJob};
 use super::{restore, snapshots, thread};
 use crate::ports::{Disk, SnapshotRead};
 
@@ -132,8 +134,8 @@ fn find(
 #[derive(Debug)]
 pub struct LogStore {
     path: PathBuf,
-    log: Option<Sender<Persist>>,
-    snapshots: Option<Sender<SnapshotJob>>,
+    log: Option<Arc<Sender<LogJob>>>,
+    snapshots: Option<Arc<Sender<SnapshotJob>>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -157,10 +159,17 @@ impl LogStore {
             .spawn(move || snapshots::run(&place, pruner, &jobs, &notify, &own))?;
         Ok(Self {
             path: path.to_owned(),
-            log: Some(log),
-            snapshots: Some(snapshots),
+            log: Some(Arc::new(log)),
+            snapshots: Some(Arc::new(snapshots)),
             threads: vec![snapshot_thread, log_thread],
         })
+    }
+
+    /// Reads when this log was rotated.
+    pub fn rotations(&self) -> Rotations {
+        let log = self.log.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let snapshots = self.snapshots.as_ref().map(Arc::downgrade).unwrap_or_default();
+        Rotations::read(self.path.clone(), log, snapshots)
     }
 
     fn snapshot(&self, job: SnapshotJob) {
@@ -177,7 +186,7 @@ impl Disk for LogStore {
     fn persist(&mut self, persist: Persist) {
         if let Some(log) = &self.log {
             // If the thread has exited, it has logged the cause and the host is stopping.
-            let _ = log.send(persist);
+            let _ = log.send(LogJob::Persist(persist));
         }
     }
 

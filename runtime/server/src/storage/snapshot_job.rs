@@ -17,4 +17,8 @@ pub(super) enum SnapshotJob {
     },
     /// The log thread has added files to the kept log.
     Prune,
+    /// The segments below this number have expired.
+    Expire {
+        first_segment: u64,
+    },
 }

@@ -59,6 +59,10 @@ pub(super) fn run(
                 partial.remove(&index);
                 abort(path, index)
             }
+            SnapshotJob::Expire { first_segment } => {
+                pruner.expire_before(first_segment);
+                Ok(())
+            }
             SnapshotJob::Prune => {
                 pruner.prune();
                 Ok(())

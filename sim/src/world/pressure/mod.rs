@@ -11,11 +11,13 @@ mod keys;
 mod leaks;
 mod lines;
 mod many_keys;
+mod memory;
 pub mod months;
 mod pushes;
 mod rare;
 mod readers;
 pub(super) mod rig;
+mod rotation;
 mod solo;
 mod times;
 mod turns;
@@ -57,6 +59,8 @@ pub fn run(seed: u64) -> Verdict {
         .and_then(|()| database::run())
         .and_then(|()| denied::s151_denied_task_makes_the_run_diverge())
         .and_then(|()| times::run())
+        .and_then(|()| memory::run(&mut Rng::new(seed).fork("memory")))
+        .and_then(|()| rotation::run(&mut Rng::new(seed).fork("rotation")))
         .and_then(|()| worker::run(seed))
         .and_then(|()| pushes::run(rng))
         .and_then(|()| turns::run(rng))

@@ -75,6 +75,7 @@ impl Senders {
                 Input::Wake
                 | Input::Flush
                 | Input::Shutdown
+                | Input::MemoryShort { .. }
                 | Input::Persisted { .. }
                 | Input::Peer(_)
                 | Input::PeerUnreachable { .. }
