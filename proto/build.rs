@@ -36,6 +36,10 @@ static DURATIONS: LazyLock<Vec<&str>> = LazyLock::new(|| {
 /// cannot be a list.
 const BARE: [&str; 1] = ["Runs"];
 
+/// The field of `TaskSpec` that only client libraries set. It has no JSON form, and no row in
+/// `task_fields.txt`.
+const GRPC_ONLY: &str = "id_generated";
+
 const CODEC: &str = "crate::codec::ProtoCodec";
 
 fn main() -> Fallible<()> {
@@ -142,6 +146,7 @@ fn json_attributes(set: &FileDescriptorSet, config: &mut prost_build::Config) ->
             config.message_attribute(&path, "#[serde(deny_unknown_fields)]");
             for field in &message.field {
                 let attribute = match mapping(message, field) {
+                    _ if field.name() == GRPC_ONLY => "#[serde(skip)]".to_owned(),
                     Some(mapping) => format!("#[serde(default, {mapping})]"),
                     None => "#[serde(default)]".to_owned(),
                 };
@@ -160,7 +165,7 @@ fn kinds() -> String {
     let files = CLIENT_API.map(|name| format!("dtask/v1/{name}.proto"));
     format!(
         "const CLIENT_FILES: &[&str] = &{files:?};\nconst TIMESTAMPS: &[&str] = &{:?};\n\
-         const DURATIONS: &[&str] = &{:?};\n",
+         const DURATIONS: &[&str] = &{:?};\nconst GRPC_ONLY: &str = {GRPC_ONLY:?};\n",
         *TIMESTAMPS, *DURATIONS
     )
 }

@@ -42,7 +42,7 @@ pub(crate) fn generate(set: &FileDescriptorSet) -> Fallible<String> {
     }
     let mut out = String::from("/// Every field of `TaskSpec`, in the order of the schema.\n");
     out.push_str("pub static FIELDS: &[Field] = &[\n");
-    for field in fields_of("TaskSpec") {
+    for field in fields_of("TaskSpec").into_iter().filter(|it| it.name() != crate::GRPC_ONLY) {
         let name = field.name();
         let row = rows().find(|row| row["field"] == name).ok_or(wrong(name, "has no row"))?;
         for (is_right, what) in [

@@ -69,6 +69,7 @@ fn state(queues: usize, runs: usize, concurrency: Option<u32>) -> State {
                     open: None,
                     archived_upstreams: Vec::new(),
                     absent_as_of: None,
+                    is_id_generated: false,
                     trace: "",
                 }));
             }
@@ -99,6 +100,7 @@ fn create(id: &str, priority: u8) -> Command<'_> {
         open,
         archived_upstreams: Vec::new(),
         absent_as_of: None,
+        is_id_generated: false,
         trace: "",
     })
 }

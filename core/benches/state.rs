@@ -116,6 +116,7 @@ impl StateBench {
                 open: None,
                 archived_upstreams: Vec::new(),
                 absent_as_of: None,
+                is_id_generated: false,
                 trace: "",
             }));
         }

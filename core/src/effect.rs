@@ -111,6 +111,9 @@ pub enum LogEvent {
     /// The setting `strict_dedup` has a new value. The host keeps a copy of the submits that it
     /// covers, to check them in history (P8.2).
     StrictDedup(StrictDedup),
+    /// Submits with chosen ids have begun or ceased to need history (P8.2). While they do, the host
+    /// keeps later tasks from overtaking them.
+    ChosenIdsChecked(bool),
     Formed {
         cluster: ClusterId,
     },

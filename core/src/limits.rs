@@ -140,6 +140,10 @@ pub const SNAPSHOT_AHEAD_BYTES_MAX: usize = 16 << 20;
 pub const DEDUP_IDS_MAX: usize = 1_000_000;
 /// The highest `dedup_ids_max`: 6 GB per node, and a full window at 27,000 tasks per second.
 pub const DEDUP_IDS_CEILING: u64 = 100_000_000;
+/// How many chosen ids a generated one counts for when a full dedup table picks its largest
+/// partition. Generated ids thus keep 6% of it, about 2 s at 35,000 tasks per second: a resend or a
+/// rerun fails if their partition is replaced while it reads history (P8.2).
+pub const GENERATED_ID_WEIGHT: u64 = 16;
 /// The records of resends that are kept in addition, for first tries that are still in flight: about
 /// 15 MB per node, and 4 failovers that each interrupt 64 batches of 1,000 tasks (P8.2).
 pub const RESENT_IDS_MAX: u64 = 256_000;

@@ -30,6 +30,7 @@ pub enum Bug {
     EditChangesStartedRun,
     EventDoesNotWakeRun,
     EveryFailureNotifies,
+    EvictedChosenIdRunsAgain,
     EvictedResendRunsAgain,
     FeatureLevelIgnored,
     FireAllRunsOnlyLatest,
@@ -42,6 +43,8 @@ pub enum Bug {
     FullKeyBlocksOldestRun,
     FullKeyNotReported,
     GapSkipsTaskRewrite,
+    GeneratedIdNeedsHistory,
+    GeneratedIdsEvictChosen,
     HistoryBacklogUnbounded,
     KeyNotWokenOnClose,
     KeyRateEndsWithTasks,
@@ -58,6 +61,7 @@ pub enum Bug {
     OpenIgnoresPause,
     OrderedKeyFreedInBackoff,
     PruningDropsNeededSegment,
+    QueueMissesItsTurn,
     QueueTimeoutCountsPause,
     RaceKeepsLosingWait,
     RateLimitDrifts,
@@ -103,6 +107,7 @@ pub enum Bug {
     WantedHistoryHeldBack,
     WhyUsesRuleAfterEdit,
     WorkerBacksOffTooLong,
+    WorkerGetsForbiddenUrl,
     WrongClockStampsEntries,
 }
 

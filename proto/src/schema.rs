@@ -52,7 +52,8 @@ impl ApiSchema {
         let comments = comments(file);
         let comment = |path: &[i32]| comments.get(path).cloned().unwrap_or_default();
         for (at, message) in (0..).zip(&file.message_type) {
-            let fields = (0..).zip(&message.field).map(|(place, field)| {
+            let fields = (0..).zip(&message.field).filter(|(_, it)| it.name() != GRPC_ONLY);
+            let fields = fields.map(|(place, field)| {
                 let mut shape = nullable(shape(message, field));
                 describe(&mut shape, comment(&[MESSAGES, at, PARTS, place]));
                 (field.name().to_owned(), shape)

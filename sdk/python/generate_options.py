@@ -97,6 +97,7 @@ def read() -> list[Field]:
     lines = (ROOT / "proto/task_fields.txt").read_text().splitlines()
     header, *rows = (line.split() for line in lines if line and not line.startswith("#"))
     spec, fields = _members(schema, "message TaskSpec"), []
+    del spec["id_generated"]  # The SDKs set it themselves.
     for cells in rows:
         row = {column: "" if cell == "-" else cell for column, cell in zip(header, cells, strict=True)}
         name = row["field"]

@@ -68,6 +68,38 @@ fn defaults_report_a_failed_task_and_a_lost_leader() -> Result<()> {
 }
 
 #[test]
+fn chosen_id_is_reserved_although_other_ids_overflow_the_table() -> Result<()> {
+    let mut cluster = Cluster::new(1)?;
+    cluster.start_all()?;
+    cluster.until("the newest level", PATIENCE, |cluster| {
+        Ok(cluster.http(1, "/v1/cluster").ok().filter(|view| view["level"] == dtask_tests::LEVEL))
+    })?;
+    let server = cluster.address(1);
+    let run = |line: &str| run_cli(&server, &line.split(' ').collect::<Vec<_>>());
+    let submit = |options: &str| {
+        let (status, said) = run(&format!("-o json submit nobody{options}"))?;
+        ensure!(status == 0, "{said}");
+        let first = serde_json::Deserializer::from_str(&said).into_iter::<Value>().next();
+        anyhow::Ok(first.transpose()?.unwrap_or_default())
+    };
+    let finish = |options: &str| {
+        run(&format!("task cancel {}", submit(options)?["id"].as_str().unwrap_or_default()))?;
+        cluster.until("the task leaves memory", PATIENCE, |cluster| {
+            Ok((cluster.http(1, "/v1/cluster")?["history_lag"] == 0).then_some(()))
+        })
+    };
+    run("cluster settings --dedup-ids-max 3")?;
+    finish(" --id invoice")?;
+    (0..4).try_for_each(|_| finish(""))?;
+    ensure!(submit(" --id invoice")?["created"] == false);
+
+    (0..4).try_for_each(|number| finish(&format!(" --id other-{number}")))?;
+    ensure!(submit(" --id invoice")?["created"] == false);
+    ensure!(submit(" --id new")?["created"] == true);
+    Ok(())
+}
+
+#[test]
 fn limits_refuse_new_tasks_by_name_and_survive_a_restore() -> Result<()> {
     let mut cluster = Cluster::new(1)?;
     cluster.start_all()?;

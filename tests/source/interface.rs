@@ -127,7 +127,9 @@ fn grpc_calls_list_their_required_role() {
 
 #[test]
 fn fields_of_a_task_are_listed() {
-    same(declared("types", "message TaskSpec {"), column(&section("task", "Fields"), 0));
+    let fields = declared("types", "message TaskSpec {").into_iter();
+    // Only client libraries set that field.
+    same(fields.filter(|it| it != "id_generated").collect(), column(&section("task", "Fields"), 0));
 }
 
 #[test]

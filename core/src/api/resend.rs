@@ -33,7 +33,7 @@ pub enum ResendVerdict {
 
 impl StoredId {
     /// Decides a submit that was rejected with [`Rejection::Evicted`] at `position`, before the
-    /// database was read. `is_resend` is false for an unmarked submit under `strict_dedup`.
+    /// database was read. `is_resend` is false for an unmarked submit.
     pub fn decide(
         &self,
         task: &NewTask,

@@ -61,6 +61,7 @@ pub(super) fn create(id: &str, open: Option<InstanceId>) -> Create<'_> {
         open,
         archived_upstreams: Vec::new(),
         absent_as_of: None,
+        is_id_generated: false,
         trace: "",
     }
 }

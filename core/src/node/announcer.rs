@@ -1,5 +1,5 @@
 //! Publishes this node's addresses and the changes that its readers wait for to the leader, and its
-//! peers, access tokens and the setting `strict_dedup` to the host.
+//! peers, access tokens and the kinds of submits that need history to the host.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -26,6 +26,7 @@ pub(super) struct Announcer {
     peers: PeerAddresses,
     grants_published: bool,
     strict_dedup: StrictDedup,
+    checks_chosen_ids: bool,
     /// The newest change that a reader of history has asked for in this turn.
     wanted: Option<u64>,
 }
@@ -86,8 +87,12 @@ impl Announcer {
         self.grants_published = true;
     }
 
-    /// Sends the setting `strict_dedup` to the host if it has changed.
+    /// Tells the host which unmarked submits may need history, if that has changed.
     pub(super) fn publish_strict_dedup(&mut self, state: &State, out: &mut Outbox<Effect>) {
+        if self.checks_chosen_ids != state.checks_chosen_ids() {
+            self.checks_chosen_ids = !self.checks_chosen_ids;
+            out.push(Effect::Note(LogEvent::ChosenIdsChecked(self.checks_chosen_ids)));
+        }
         let current = &state.quotas().strict_dedup;
         if self.strict_dedup != *current {
             self.strict_dedup = current.clone();

@@ -31,11 +31,34 @@ pub struct NewTask {
     pub profile: Profile,
     /// The results of dependencies that exist only in the history database. Not part of the spec.
     pub archived_upstreams: ArchivedUpstreams,
-    /// Set once history has shown that no recent task has this id, to the `as_of` of the position
-    /// that it was read for (P8.2). Not part of the spec.
-    pub absent_as_of: Option<u64>,
+    /// The reasons to take the id for unused, if there are any (P8.2). Not part of the spec.
+    pub absent_as_of: Option<Absence>,
     /// The submitter's trace context. Not part of the spec, and always empty for a schedule.
     pub trace: TraceContext,
+}
+
+/// The reasons to take a submit's id for unused, although ids may have been evicted (P8.2).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Absence {
+    /// The id was generated for this submit, so only a marked resend repeats it.
+    pub is_generated: bool,
+    /// Set once history has shown that no recent task has the id, to the `as_of` of the position
+    /// that it was read for.
+    pub as_of: Option<u64>,
+}
+
+impl Absence {
+    pub const GENERATED: Self = Self { is_generated: true, as_of: None };
+}
+
+impl NewTask {
+    pub fn is_id_generated(&self) -> bool {
+        self.absent_as_of.is_some_and(|it| it.is_generated)
+    }
+
+    pub fn absence_mut(&mut self) -> &mut Absence {
+        self.absent_as_of.get_or_insert_default()
+    }
 }
 
 /// The settings that many tasks share. `apply` interns them from a table in each log entry (P5.2).

@@ -51,6 +51,7 @@ fn entries() -> Vec<Bytes> {
         open: None,
         archived_upstreams: Vec::new(),
         absent_as_of: None,
+        is_id_generated: false,
         trace: "",
     };
     drafts.create(at, &profile, largest, Origin::Superseded);

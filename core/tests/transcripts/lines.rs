@@ -39,6 +39,7 @@ pub(crate) fn note(
         | LogEvent::Applied { .. }
         | LogEvent::Attempts(_)
         | LogEvent::StrictDedup(_)
+        | LogEvent::ChosenIdsChecked(_)
         | LogEvent::RunFailed { .. } => return None,
     })
 }

@@ -172,6 +172,7 @@ fn create<'a>(u: &mut Unstructured<'_>, payload: &'a [u8]) -> Result<Create<'a>>
         is_resend: u.ratio(1, 8)?,
         archived_upstreams: Vec::new(),
         absent_as_of: None,
+        is_id_generated: false,
         trace: "",
     })
 }

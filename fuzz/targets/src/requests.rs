@@ -140,6 +140,7 @@ pub(crate) fn check_applies(task: &NewTask) {
             open: None,
             archived_upstreams: Vec::new(),
             absent_as_of: None,
+            is_id_generated: false,
             trace: "",
         };
         drafts.create(at, &task.profile, create, Origin::Superseded);

@@ -102,6 +102,7 @@ fn commands() -> Vec<Command<'static>> {
             open: Some(InstanceId(7)),
             archived_upstreams: Vec::new(),
             absent_as_of: None,
+            is_id_generated: false,
             trace: "",
         })
     };

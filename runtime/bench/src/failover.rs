@@ -58,6 +58,7 @@ async fn trickle(config: ClientConfig, servers: Vec<String>, time: Duration) -> 
         calls.push(tokio::spawn(async move {
             let id = uuid::Uuid::now_v7().to_string();
             let task = TaskSpec { id: id.clone(), r#type: KIND.into(), ..TaskSpec::default() };
+            let task = TaskSpec { id_generated: true, ..task };
             for mut client in clients.into_iter().cycle().take(TRIES_MAX) {
                 let request = SubmitTaskRequest {
                     task: Some(Box::new(task.clone())),

@@ -55,6 +55,7 @@ impl Workload {
         let mut spec = TaskSpec {
             at: self.at,
             id: id.hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned(),
+            id_generated: true,
             r#type: KIND.into(),
             payload: self.payload.clone(),
             ..TaskSpec::default()

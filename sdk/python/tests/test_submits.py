@@ -7,11 +7,13 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date, datetime, timezone
 from decimal import Decimal
+from uuid import uuid4
 from zoneinfo import ZoneInfo
 
 import pytest
 
 import dtask
+from dtask.submitting import Submission, build_spec
 from dtask.testing import capture, inline, run
 
 LATER = datetime(2100, 1, 1, tzinfo=timezone.utc)
@@ -308,3 +310,13 @@ def test_output_that_is_not_utf_8_raises_and_no_size_is_suspect(read):
         read(b"caf\xe9", "a")
     assert error.value.output == b"caf\xe9"
     assert read(b'"' + b"x" * 65_535 + b'"', "a") == "x" * 65_535
+
+
+@pytest.mark.parametrize(("given", "is_generated"), [({}, True), ({"id": str(uuid4())}, False)])
+def test_spec_says_whether_its_id_was_generated(given: dict[str, str], is_generated: bool) -> None:
+    call = dtask.call("debit")
+    submission = Submission(call, given)
+    assert build_spec(call, dict(given)).id_generated == is_generated
+    assert build_spec(call, submission._given()).id_generated == is_generated
+    # A caller that passes a generated id to another submit has chosen it.
+    assert not build_spec(call, {"id": submission.id}).id_generated

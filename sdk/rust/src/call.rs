@@ -34,7 +34,8 @@ impl Call<()> {
 impl<R> Call<R> {
     pub(crate) fn new(payload: Result<Bytes, Error>, workflow: Option<Workflow>) -> Self {
         let has_steps = workflow.is_some();
-        let task = NewTask { payload, fields: Map::new(), delay: None, workflow };
+        let task =
+            NewTask { payload, fields: Map::new(), delay: None, workflow, is_id_generated: false };
         Self { task, has_steps, result: PhantomData }
     }
 

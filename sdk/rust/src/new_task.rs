@@ -24,6 +24,7 @@ pub struct NewTask {
     pub(crate) fields: Map<String, Value>,
     pub(crate) delay: Option<Duration>,
     pub(crate) workflow: Option<Workflow>,
+    pub(crate) is_id_generated: bool,
 }
 
 impl NewTask {
@@ -83,6 +84,7 @@ impl NewTask {
         if field == "at" && !value.is_null() {
             self.delay = None;
         }
+        self.is_id_generated &= field != "id";
         self.fields.insert(field.to_owned(), value);
     }
 
@@ -104,6 +106,7 @@ impl NewTask {
     pub(crate) fn ensure_id(&mut self) {
         if self.option("id").is_none_or(|id| id.is_null() || id == "") {
             self.set_option("id", uuid::Uuid::now_v7().to_string());
+            self.is_id_generated = true;
         }
     }
 
@@ -112,6 +115,7 @@ impl NewTask {
         self.ensure_id();
         let mut spec: v1::TaskSpec = read_fields(self.fields)?;
         spec.payload = self.payload?;
+        spec.id_generated = self.is_id_generated;
         spec.at = self.delay.map(|delay| (now + delay).as_micros()).or(spec.at);
         combinations::check(&spec, "").map_err(Error::refused)?;
         if let Some(workflow) = self.workflow {

@@ -80,7 +80,9 @@ export function oneOff(
   const { id, at, in: delay, signal: _, traceparent, tracestate, ...policies } = options;
   const isNow = (at ?? delay ?? undefined) === undefined;
   const when = isNow ? undefined : checkWhen(call, { at, in: delay });
-  return Object.assign(draft(type, input, place, policies, when), { id, traceparent, tracestate });
+  // A task without an id gets a generated one, which a busy cluster forgets before the ids that callers chose.
+  const own = { id, idGenerated: !id || undefined, traceparent, tracestate };
+  return Object.assign(draft(type, input, place, policies, when), own);
 }
 
 export function hasSchema(type: AnyType): boolean {

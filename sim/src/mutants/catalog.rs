@@ -47,6 +47,8 @@ catalog! {
     WorkerBacksOffTooLong: "After its quick tries, a worker waits 30 s before it reconnects.",
 
     // Leases and workers
+    WorkerGetsForbiddenUrl: "A worker is assigned an `http` run for a URL that it does not allow.",
+    QueueMissesItsTurn: "A worker starts the oldest run, so a backlog holds back its other queues.",
     LateResultFinishesRun: "A result that commits after its lease's expiry finishes the run.",
     CancelledRunRetries: "An attempt that fails before a cancel reaches its worker is retried.",
     RenewedLeaseEndsEarly: "A renewal extends a lease by half its duration.",
@@ -62,6 +64,9 @@ catalog! {
     ResendCreatesSecondTask: "A marked resend of a deleted task creates it again.",
     DelayedFirstTryRunsAgain: "A first try that its evicted resend overtook runs again.",
     EvictedResendRunsAgain: "A marked resend of an evicted id is accepted without a history check.",
+    EvictedChosenIdRunsAgain: "An evicted chosen id is accepted without a history check.",
+    GeneratedIdsEvictChosen: "Generated ids share the partition of chosen ids, and evict them.",
+    GeneratedIdNeedsHistory: "A new generated id is checked in history like a chosen one.",
     RequestIdForgotten: "A repeated request with an idempotency key executes again.",
     RerunIgnoresUniqueKey: "A finished task runs again while another task holds its unique key.",
     StaleRevisionAccepted: "An update applies although the task has a newer revision.",

@@ -271,6 +271,7 @@ impl Monitor {
             | LogEvent::SnapshotTaken { .. }
             | LogEvent::Attempts(_)
             | LogEvent::StrictDedup(_)
+            | LogEvent::ChosenIdsChecked(_)
             | LogEvent::RunFailed { .. }
             | LogEvent::TransferringLeadership { .. }
             | LogEvent::Warning { .. } => {}

@@ -15,6 +15,7 @@ use dtask_core::grant::{FormerSecret, Role, Session, SessionKind, TokenGrant};
 use dtask_core::id::{Incarnation, NodeId, RunNumber, Serial, Token};
 use dtask_core::member::NodeInfo;
 use dtask_core::spec::calendars::{Calendar, CalendarRule, ClosedDate, ClosedWindow, OnClosed};
+use dtask_core::spec::task::Absence;
 use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
     Backoff, Conditions, Debounce, DstFold, DstGap, ExcludedDate, Hooks, Misfire, NewTask,
@@ -188,6 +189,7 @@ cover! {
     }
     NotifyTargets { NotifyTargets { tasks, node, trouble } => [tasks, node, trouble], }
 
+    Absence { Absence { is_generated, as_of } => [is_generated, as_of], }
     NewTask {
         NewTask { id, name, payload, priority, schedule, profile, archived_upstreams: recalled, absent_as_of, trace }
             => [id, name, payload, priority, schedule, profile, recalled, absent_as_of, trace],

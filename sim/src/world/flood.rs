@@ -99,7 +99,7 @@ impl World {
             schedule: if now { Schedule::Now } else { Schedule::At(later) },
             profile: self.fresh_profile(),
             archived_upstreams: Vec::new(),
-            absent_as_of: None,
+            absent_as_of: Some(dtask_core::spec::task::Absence::GENERATED),
             trace: dtask_core::spec::TraceContext::default(),
         };
         self.send_probe(node, Request::Submit(vec![task]));

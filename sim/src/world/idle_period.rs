@@ -127,7 +127,7 @@ impl World {
                     schedule: Schedule::Now,
                     profile: profile.clone(),
                     archived_upstreams: Vec::new(),
-                    absent_as_of: None,
+                    absent_as_of: Some(dtask_core::spec::task::Absence::GENERATED),
                     trace: dtask_core::spec::TraceContext::default(),
                 })
                 .collect();

@@ -245,7 +245,7 @@ impl World {
             schedule,
             profile: self.fresh_profile(),
             archived_upstreams: Vec::new(),
-            absent_as_of: None,
+            absent_as_of: Some(dtask_core::spec::task::Absence::GENERATED),
             trace: dtask_core::spec::TraceContext::default(),
         };
         self.send_request(0, Request::Submit(vec![task]), Purpose::Liveness(number), 0);

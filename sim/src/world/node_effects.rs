@@ -132,6 +132,7 @@ impl World {
                 }
                 return;
             }
+            LogEvent::ChosenIdsChecked(it) => ("checks chosen ids", u64::from(*it)),
             LogEvent::StrictDedup(_) => ("checks unmarked submits", 0),
             LogEvent::Warning { .. } => ("warns", 0),
         };

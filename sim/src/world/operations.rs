@@ -309,9 +309,11 @@ impl World {
     }
 
     /// Sends a known id again. If ids are evicted early, only a marked resend is safe, and only
-    /// while no unmarked one is in flight. Under `strict_dedup`, every submit is safe (P8.2).
+    /// while no unmarked one is in flight. Under `strict_dedup` or with a chosen id, every submit
+    /// is safe (P8.2).
     fn resend(&mut self, who: usize, task: NewTask) -> Option<Request> {
-        if self.chain.ledger().is_strict(&task.id) {
+        let ledger = self.chain.ledger();
+        if ledger.is_strict(&task.id) || self.evicts_ids_early() && ledger.is_chosen(&task) {
             return Some(Request::Submit(vec![task]));
         }
         if self.evicts_ids_early() {

@@ -93,7 +93,7 @@ impl World {
             schedule: Schedule::At(self.workload_now().plus_micros(DAY_MICROS)),
             profile: Profile { kind: id.into(), queue: queue.into(), ..self.fresh_profile() },
             archived_upstreams: Vec::new(),
-            absent_as_of: None,
+            absent_as_of: Some(dtask_core::spec::task::Absence::GENERATED),
             trace: TraceContext::default(),
         }
     }

@@ -71,7 +71,7 @@ impl World {
                     *result = answer;
                 }
                 ResendVerdict::Absent => {
-                    (task.absent_as_of, has_absent) = (Some(position.as_of), true);
+                    (task.absence_mut().as_of, has_absent) = (Some(position.as_of), true);
                 }
                 ResendVerdict::Unavailable => {}
             }
@@ -83,8 +83,9 @@ impl World {
         self.probes.hit(Probe::ResendAbsentFromHistory);
         let time = if self.rng.history.chance(1, 6) { SLOW_READ_MICROS } else { READ_MICROS };
         let at = self.at + 1 + around(&mut self.rng.history, time);
-        // This model repeats the whole batch, so tasks outside `strict_dedup` need the mark.
-        let is_marked = is_resend || !tasks.iter().all(|task| ledger.is_strict(&task.id));
+        // This model repeats the whole batch, so tasks that are not checked anyway need the mark.
+        let is_marked =
+            is_resend || !tasks.iter().all(|it| ledger.is_strict(&it.id) || ledger.is_chosen(it));
         let request =
             Box::new(if is_marked { Request::Resubmit(tasks) } else { Request::Submit(tasks) });
         self.agenda.push(at, SimEvent::Request(node, ticket, request, call.via.is_some()));

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dtask_core::rng::Rng;
 use dtask_core::spec::conditions::KEEP_FOREVER;
+use dtask_core::spec::task::Absence;
 use dtask_core::spec::workflows::steps::{self, StepTask, WorkflowStep};
 use dtask_core::spec::{
     Backoff, Conditions, Debounce, Hooks, Misfire, NewTask, NotifyEvent, OnFailure, Overlap,
@@ -73,6 +74,7 @@ impl Specs<'_> {
             profile.kind = steps::KIND.into();
         }
         let name = if self.rng.chance(1, 4) { pick(self.rng, &TASK_NAMES) } else { "" };
+        let is_id_generated = xxhash_rust::xxh3::xxh3_64(id.as_bytes()).is_multiple_of(2);
         let task = NewTask {
             id,
             name: name.into(),
@@ -81,7 +83,7 @@ impl Specs<'_> {
             schedule,
             profile,
             archived_upstreams: Vec::new(),
-            absent_as_of: None,
+            absent_as_of: is_id_generated.then_some(Absence::GENERATED),
             trace: if self.rng.chance(1, 3) {
                 draw_trace(self.rng)
             } else {

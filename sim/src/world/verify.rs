@@ -390,15 +390,15 @@ impl World {
         }
     }
 
-    /// S9: only a marked resend, or a first try that one may have overtaken, is refused because its
-    /// id may have been evicted, and only if the table has overflowed (P8.2).
+    /// S9: only a marked resend, a first try that one may have overtaken, or a chosen id is refused
+    /// because the id may have been evicted, and only if the table has overflowed (P8.2).
     fn s9_only_resend_is_forgotten(&self, call: &ClientCall) -> Verdict {
         let ledger = self.chain.ledger();
         let marked = match &call.request {
             Request::Resubmit(_) => true,
-            Request::Submit(tasks) => {
-                tasks.iter().any(|it| ledger.is_strict(&it.id) || ledger.was_resent(&it.id))
-            }
+            Request::Submit(tasks) => tasks.iter().any(|it| {
+                ledger.is_strict(&it.id) || ledger.was_resent(&it.id) || ledger.is_chosen(it)
+            }),
             Request::Mutate(
                 Mutation::Trigger { request, retry, .. }
                 | Mutation::Cancel { request, retry, .. }

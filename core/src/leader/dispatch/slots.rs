@@ -16,6 +16,7 @@ use crate::change_list::ChangeList;
 use crate::id::{InstanceId, SessionId};
 use crate::leader::workers::groups::Capabilities;
 use crate::leader::workers::sessions::{Sessions, WorkerSession};
+use crate::seeded_bugs::Bug;
 use crate::spec::conditions::WORKER_LABEL;
 use crate::time::Instant;
 
@@ -264,7 +265,8 @@ impl SlotTable {
     pub(super) fn last_turn(&self, worker: WorkerId, priority: u8) -> Option<Turn> {
         let Worker { group, turns, .. } = &self.workers[worker];
         let group = &self.groups[*group];
-        group.offer.as_ref().filter(|offer| !offer.has_one_queue())?;
+        let offer = group.offer.as_ref().filter(|_| !Bug::QueueMissesItsTurn.is_on());
+        offer.filter(|offer| !offer.has_one_queue())?;
         turns.at(priority).or_else(|| group.turns.at(priority))
     }
 

@@ -84,7 +84,9 @@ impl State {
         if let Some(deleted) = deleted {
             self.release_id(deleted);
         }
-        let slot = self.insert_task(create, profile, hash)?;
+        // An id that has been used before counts as chosen, so its newest entry is evicted last.
+        let is_generated = create.is_id_generated && !was_deleted;
+        let slot = self.insert_task(create, profile, hash, is_generated)?;
         if create.is_resend {
             self.remember_resend(hash);
         }
@@ -137,9 +139,11 @@ impl State {
             open: None,
             archived_upstreams: Vec::new(),
             absent_as_of: None,
+            is_id_generated: true,
             trace: "",
         };
-        let slot = self.insert_task(&create, profile, id_hash(self.key, id.as_bytes()));
+        let hash = id_hash(self.key, id.as_bytes());
+        let slot = self.insert_task(&create, profile, hash, self.rules().protects_chosen_ids());
         self.release_profile(profile);
         let made = self.records.reference(slot?);
         self.admit(made.slot, None, changes);
@@ -211,6 +215,7 @@ impl State {
         create: &Create<'_>,
         profile: u32,
         hash: u64,
+        is_id_generated: bool,
     ) -> Result<Slot, Refusal> {
         let at = self.meta.at;
         let (flags, scheduled_for) = match &create.start {
@@ -219,6 +224,7 @@ impl State {
             Start::Recurring { .. } => (flag::RECURRING, at),
         };
         let body = PackedBody::task(create.id, create.name, create.trace, create.payload);
+        let body = if is_id_generated { body.with_generated_id() } else { body };
         let record = Record::new(body, profile, create.priority, at);
         let slot = self.insert_record(Record { scheduled_for, flags, ..record })?;
         self.ids.insert_task(hash, slot);

@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 use crate::{limits, namespace};
 
 impl State {
-    /// The partition for a new entry of this task id, or of this idempotency key of a submit.
+    /// The partition for a new entry of this chosen task id, or of this idempotency key of a submit.
     pub(in crate::state) fn partition_of(&self, id: &str) -> PartitionId {
         self.unless_shared(PartitionId::of_tasks, id)
     }
@@ -28,17 +28,25 @@ impl State {
     }
 
     /// Whether an id or key has been evicted whose window is still open, so that an unmarked repeat
-    /// would run again. Task ids that `strict_dedup` covers do not count.
+    /// would run again. Task ids count only below level 5, and unless `strict_dedup` covers them.
     pub fn forgets_ids_early(&self) -> bool {
         let strict = &self.quotas().strict_dedup;
         let is_checked = |partition: PartitionId| {
             let mut named = strict.names().map(PartitionId::of_tasks);
-            !partition.has_operations() && (strict.covers_all() || named.any(|it| it == partition))
+            let is_any_checked = self.rules().protects_chosen_ids() || strict.covers_all();
+            !partition.has_operations() && (is_any_checked || named.any(|it| it == partition))
         };
         let mut marks = self.ids.table().marks().filter(|(it, _)| *it != PartitionId::RESENT);
         marks.any(|(partition, mark)| {
             self.is_in_window(mark.early_through) && !is_checked(partition)
         })
+    }
+
+    /// Whether some namespace has lost a chosen id within its window, so that an unmarked submit
+    /// with a chosen id may need history.
+    pub fn checks_chosen_ids(&self) -> bool {
+        self.rules().protects_chosen_ids()
+            && self.is_in_window(self.ids.table().chosen_early_through())
     }
 
     /// Evicts a limited number of dedup entries that exceed the table's size or window.
@@ -77,9 +85,10 @@ impl State {
         self.ids.raise_mark(partition, mark);
     }
 
-    /// The evictions that can have affected this task id.
+    /// The evictions that can have affected this task id, whether it was chosen or generated.
     pub(super) fn evictions_for(&self, id: &str) -> EvictionMark {
-        self.ids.table().evictions(self.partition_of(id))
+        let (table, chosen) = (self.ids.table(), self.partition_of(id));
+        table.evictions(chosen).max(table.mark(chosen.generated()).unwrap_or_default())
     }
 
     /// Whether an entry of this partition may have been evicted although its window is still open.
@@ -109,8 +118,8 @@ impl State {
     }
 
     /// Refuses a submit of which another try may have been accepted and then evicted: a marked
-    /// resend, a delayed first try, or any submit under `strict_dedup`. `was_deleted` says that the
-    /// id's latest task was deleted.
+    /// resend, a delayed first try, a submit with a chosen id, or any submit under `strict_dedup`.
+    /// `was_deleted` says that the id's latest task was deleted.
     pub(super) fn check_for_evicted_original(
         &self,
         create: &Create<'_>,
@@ -118,19 +127,36 @@ impl State {
     ) -> Result<(), Refusal> {
         // An unmarked submit may take a deleted task's id, whatever had the id before.
         let is_strict = self.quotas().strict_dedup.covers(create.id);
-        let is_checked =
+        let is_like_resend =
             create.is_resend || !was_deleted && (is_strict || self.may_be_overtaken(create.id));
-        if !is_checked || !self.may_be_forgotten(self.partition_of(create.id)) {
+        let is_chosen = !create.is_id_generated || Bug::GeneratedIdNeedsHistory.is_on();
+        let evictions = if is_like_resend {
+            // History lacks what a restore has lost.
+            if self.is_in_window(self.meta.evicted_through) {
+                return Err(Refusal::Forgotten);
+            }
+            self.evictions_for(create.id)
+        } else if is_chosen
+            && !was_deleted
+            && self.checks_chosen_ids()
+            && !Bug::EvictedChosenIdRunsAgain.is_on()
+        {
+            // Upholds S153 and S154: evictions of generated ids do not concern a chosen one.
+            self.ids.table().evictions(self.partition_of(create.id))
+        } else {
+            // Upholds L32: a generated id is new, so its first try never needs history.
+            return Ok(());
+        };
+        if !self.is_in_window(evictions.early_through) {
             return Ok(());
         }
-        // History lacks what a restore has lost, and it keeps only the latest task of each id.
-        if was_deleted || self.is_in_window(self.meta.evicted_through) {
+        // History keeps only the latest task of each id.
+        if was_deleted {
             return Err(Refusal::Forgotten);
         }
         // Upholds S9: since history was read, another resend may have created the task, and it may
         // have finished and been evicted too.
-        let below = self.evictions_for(create.id).below;
-        let is_absent = create.absent_as_of.is_some_and(|as_of| below <= as_of);
+        let is_absent = create.absent_as_of.is_some_and(|as_of| evictions.below <= as_of);
         if is_absent || Bug::EvictedResendRunsAgain.is_on() {
             return Ok(());
         }

@@ -270,6 +270,8 @@ impl State {
             | Phase::Running
             | Phase::Scheduled => TaskStatus::Cancelled,
         };
+        let chosen = self.partition_of(record.body.id());
+        let is_generated = record.body.has_generated_id() && !Bug::GeneratedIdsEvictChosen.is_on();
         let ended = DedupEntry {
             id: id_hash(self.key, record.body.id_bytes()),
             spec: self.first_spec_hash(slot, record),
@@ -278,7 +280,7 @@ impl State {
             finished_at: record.updated_at,
             status,
             deleted: record.has(flag::DELETED),
-            partition: self.partition_of(record.body.id()),
+            partition: if is_generated { chosen.generated() } else { chosen },
         };
         self.ids.retire(slot, ended);
     }

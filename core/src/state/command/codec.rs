@@ -220,6 +220,7 @@ fn put_create(out: &mut Vec<u8>, create: &Create<'_>) {
     out.put_u8(
         create.priority
             | flag(create.is_resend, priority::RESEND)
+            | flag(create.is_id_generated, priority::GENERATED)
             | flag(!create.trace.is_empty(), priority::TRACED)
             | flag(create.absent_as_of.is_some(), priority::ABSENT),
     );

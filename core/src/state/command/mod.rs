@@ -241,6 +241,9 @@ pub struct Create<'a> {
     /// History had no recent task with this id when this was the next dedup entry's number. The
     /// evictions of earlier entries then do not refuse a resend. Level 2.
     pub absent_as_of: Option<u64>,
+    /// The id was generated for this submit. It is evicted before chosen ids, and only a resend is
+    /// checked in history. Level 5.
+    pub is_id_generated: bool,
     pub start: Start,
     /// The worker on which to start the task if it becomes ready (P2.2). The leader sets it when it
     /// knows a free slot and no compatible run is queued or in flight.

@@ -178,6 +178,7 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
             priority: m.which % 10,
             is_resend: m.which > 127,
             absent_as_of: (m.which > 191).then_some(m.numbers[0]),
+            is_id_generated: m.which.is_multiple_of(48),
             start,
             open,
             archived_upstreams: Vec::new(),

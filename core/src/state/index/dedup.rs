@@ -1,5 +1,6 @@
 //! The dedup table (P8.2): FIFO queues, or *partitions*, under one capacity. Each namespace has one
-//! for task ids and one for the idempotency keys of operations on tasks.
+//! for chosen task ids, one for generated ones, and one for the idempotency keys of operations on
+//! tasks.
 //!
 //! Entries are numbered across all partitions. They are stored in small pages, so that an entry has
 //! a fixed 31-bit *place* for the id index to point to.
@@ -23,13 +24,15 @@ pub(crate) struct DedupTable {
     partitions: BTreeMap<PartitionId, Partition>,
     /// The non-empty partitions by the number of their oldest entry.
     by_age: BTreeSet<(u64, PartitionId)>,
-    /// The non-empty partitions by their length.
+    /// The non-empty partitions by their weighted length.
     by_len: BTreeSet<(u64, PartitionId)>,
     len: usize,
     /// The number of the next entry.
     next: u64,
     /// The entries below this number were evicted at level 1, which keeps no marks.
     floor: u64,
+    /// The latest `early_through` of any partition with chosen task ids. Derived.
+    chosen_early_through: Timestamp,
 }
 
 #[derive(Debug, Default)]
@@ -55,7 +58,7 @@ impl Partition {
 }
 
 impl DedupTable {
-    pub(crate) const fn starting_at(floor: u64) -> Self {
+    pub(crate) fn starting_at(floor: u64) -> Self {
         Self {
             pages: Vec::new(),
             free_pages: Vec::new(),
@@ -65,6 +68,7 @@ impl DedupTable {
             len: 0,
             next: floor,
             floor,
+            chosen_early_through: Timestamp::default(),
         }
     }
 
@@ -121,11 +125,11 @@ impl DedupTable {
             }
         };
         self.pages[page as usize].push((number, entry));
-        if !self.by_len.remove(&(partition.len(), id)) {
+        if !self.by_len.remove(&(id.weighted(partition.len()), id)) {
             self.by_age.insert((number, id));
         }
         partition.positions.end += 1;
-        self.by_len.insert((partition.len(), id));
+        self.by_len.insert((id.weighted(partition.len()), id));
         self.len += 1;
         self.next = self.next.max(number + 1);
         page * PAGE as u32 + offset as u32
@@ -149,7 +153,18 @@ impl DedupTable {
         if !self.positions(PartitionId::SHARED).is_empty() {
             return Some(PartitionId::SHARED);
         }
-        self.by_len.iter().rev().map(|(_, id)| *id).find(|id| *id != PartitionId::RESENT)
+        let largest =
+            self.by_len.iter().rev().map(|(_, id)| *id).find(|id| *id != PartitionId::RESENT)?;
+        // Likewise, an id can have an older entry among the generated ones, but never a newer one.
+        let generated = largest.generated();
+        let is_older = largest != generated
+            && self.oldest(generated).is_some_and(|it| Some(it) < self.oldest(largest));
+        Some(if is_older { generated } else { largest })
+    }
+
+    /// The number of a partition's oldest entry.
+    fn oldest(&self, partition: PartitionId) -> Option<u64> {
+        Some(self.get(partition, self.positions(partition).start)?.0)
     }
 
     /// The number of records of resends, which have a limit of their own.
@@ -165,11 +180,11 @@ impl DedupTable {
         let (number, entry) = self.at(place)?;
         let partition = self.partitions.get_mut(&id)?;
         self.by_age.remove(&(number, id));
-        self.by_len.remove(&(partition.len(), id));
+        self.by_len.remove(&(id.weighted(partition.len()), id));
         partition.positions.start += 1;
         if let Some((successor, _)) = successor {
             self.by_age.insert((successor, id));
-            self.by_len.insert((partition.len(), id));
+            self.by_len.insert((id.weighted(partition.len()), id));
         } else {
             let next_page = partition.positions.end.next_multiple_of(PAGE);
             partition.positions = next_page..next_page;
@@ -199,6 +214,14 @@ impl DedupTable {
     pub(crate) fn set_mark(&mut self, partition: PartitionId, mark: EvictionMark) {
         self.partitions.entry(partition).or_default().mark = Some(mark);
         self.next = self.next.max(mark.below);
+        if !partition.has_operations() && !partition.is_generated() {
+            self.chosen_early_through = self.chosen_early_through.max(mark.early_through);
+        }
+    }
+
+    /// The latest finish time of a chosen task id that was evicted within its window, or 0.
+    pub(crate) const fn chosen_early_through(&self) -> Timestamp {
+        self.chosen_early_through
     }
 
     /// The evictions that can have affected an id of this partition.

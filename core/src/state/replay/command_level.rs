@@ -1,7 +1,7 @@
 //! The feature level that each command needs.
 
 use crate::cursor::Cursor;
-use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4};
+use crate::member::{LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5};
 use crate::spec::calendars::Position;
 use crate::spec::durable::JournalEntry;
 use crate::spec::workflows::upstream::read_archived_upstreams;
@@ -12,6 +12,9 @@ use crate::state::{ArchivedTaskRef, Command, Create, Rerun, Start, WaitEvent};
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
     pub fn level(&self) -> u32 {
+        if matches!(self, Self::Create(create) if create.is_id_generated) {
+            return LEVEL_5;
+        }
         if self.needs_level_4() {
             return LEVEL_4;
         }

@@ -127,6 +127,8 @@ rules! {
         applies_upstream_policy_to_retries,
         /// A debounce or a unique key merges only tasks that do the same work.
         merges_only_same_work,
+        /// Generated ids are evicted first, and a chosen id that may have been evicted is checked.
+        protects_chosen_ids,
     }
 }
 

@@ -426,7 +426,7 @@ pub(crate) fn put_dedup_entry(out: &mut Vec<u8>, number: u64, ended: &DedupEntry
         out.put_flag(ended.deleted);
     });
     if ended.partition != PartitionId::SHARED {
-        out.put_u16(ended.partition.0);
+        ended.partition.put_around(out, |_| ());
     }
 }
 
@@ -440,7 +440,7 @@ pub(crate) fn read_dedup_entry(from: &mut Cursor<'_>) -> Result<(u64, DedupEntry
         finished_at: from.time()?,
         status: read_status(from)?,
         deleted: from.flag()?,
-        partition: from.trailing(Cursor::u16)?.map_or(PartitionId::SHARED, PartitionId),
+        partition: PartitionId::read_rest(from.trailing(Cursor::u16)?.unwrap_or(0), from)?,
     };
     Ok((number, ended))
 }

@@ -22,22 +22,28 @@ pub(crate) struct SpecTexts<'a> {
 /// Identifies a FIFO queue of the dedup table. It is a hash of the namespace, which limits the
 /// number of queues. Two namespaces share one with a probability of 1 in 32,767.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PartitionId(pub(crate) u16);
+pub(crate) struct PartitionId(u32);
 
 impl PartitionId {
     /// Holds the entries that were added at level 1, whatever their namespace.
     pub(crate) const SHARED: Self = Self(0);
 
     /// The bit that marks a partition of operation keys.
-    const OPERATIONS: u16 = 1 << 15;
+    const OPERATIONS: u32 = 1 << 15;
+
+    /// The bit that marks a partition of generated task ids. Level 5.
+    const GENERATED: u32 = 1 << 16;
+
+    /// Every partition has a lower number.
+    pub(crate) const COUNT: u64 = 2 * Self::GENERATED as u64;
 
     /// Holds a second entry for each id or key that a marked resend was the first to use, because
     /// its unmarked first try may still arrive. No namespace hashes to it. Level 3.
     pub(crate) const RESENT: Self = Self(Self::OPERATIONS);
 
-    /// The partition for a namespace's task ids and the idempotency keys of its submits.
+    /// The partition for a namespace's chosen task ids and the idempotency keys of its submits.
     pub(crate) fn of_tasks(namespace: &str) -> Self {
-        Self(1 + (xxh3_64(namespace.as_bytes()) % u64::from(Self::OPERATIONS - 1)) as u16)
+        Self(1 + (xxh3_64(namespace.as_bytes()) % u64::from(Self::OPERATIONS - 1)) as u32)
     }
 
     /// The partition for the idempotency keys of a namespace's cancels, triggers, retries and
@@ -48,6 +54,40 @@ impl PartitionId {
 
     pub(crate) const fn has_operations(self) -> bool {
         self.0 & Self::OPERATIONS != 0
+    }
+
+    /// The partition for the generated ids of the same namespace.
+    pub(crate) const fn generated(self) -> Self {
+        Self(self.0 | Self::GENERATED)
+    }
+
+    pub(crate) const fn is_generated(self) -> bool {
+        self.0 & Self::GENERATED != 0
+    }
+
+    /// The size of a partition with `len` entries when a full table picks its largest one.
+    pub(crate) const fn weighted(self, len: u64) -> u64 {
+        if self.is_generated() { len * limits::GENERATED_ID_WEIGHT } else { len }
+    }
+
+    /// Writes the low 16 bits, then the fields of `between`, and then a last byte if the ids are
+    /// generated.
+    pub(crate) fn put_around(self, out: &mut Vec<u8>, between: impl FnOnce(&mut Vec<u8>)) {
+        out.put_u16(self.0 as u16);
+        between(out);
+        if self.is_generated() {
+            out.put_flag(true);
+        }
+    }
+
+    /// Completes the low 16 bits with the last byte of [`Self::put_around`].
+    pub(crate) fn read_rest(low: u16, from: &mut Cursor<'_>) -> Result<Self, DecodeError> {
+        let partition = Self(low.into());
+        match from.trailing(Cursor::flag)? {
+            None => Ok(partition),
+            Some(true) => Ok(partition.generated()),
+            Some(false) => Err(DecodeError::Range("a partition of the dedup table")),
+        }
     }
 }
 
@@ -67,13 +107,15 @@ impl EvictionMark {
     }
 
     pub(crate) fn put(self, out: &mut Vec<u8>, partition: PartitionId) {
-        out.put_u16(partition.0);
-        out.put_u64(self.below);
-        out.put_time(self.early_through);
+        partition.put_around(out, |out| {
+            out.put_u64(self.below);
+            out.put_time(self.early_through);
+        });
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<(PartitionId, Self), DecodeError> {
-        Ok((PartitionId(from.u16()?), Self { below: from.u64()?, early_through: from.time()? }))
+        let (low, mark) = (from.u16()?, Self { below: from.u64()?, early_through: from.time()? });
+        Ok((PartitionId::read_rest(low, from)?, mark))
     }
 }
 

@@ -161,7 +161,7 @@ impl Record {
 
 /// The variable-length fields of a record, packed into one allocation.
 ///
-/// - A task: id length u16, name length u16 (with [`TRACED`]), id, name, the trace context if
+/// - A task: id length u16, name length u16 (with [`NAME_FLAGS`]), id, name, the trace context if
 ///   `TRACED` (length u16, text), payload.
 /// - A child run: parent slot u32, parent serial u64, number u32, cause u8 (with [`CAUSE_FLAGS`]), the
 ///   repeated run u32 (0 for none), its own payload if [`RECORDED`] (length u32, bytes), its
@@ -174,6 +174,9 @@ const TASK_HEAD: usize = 4;
 const RUN_HEAD: usize = 21;
 /// A bit of a task's name length, from level 2 on: a trace context follows the name.
 const TRACED: u16 = 0x8000;
+/// A bit of a task's name length, from level 5 on: the id was generated (P8.2).
+const GENERATED: u16 = 0x4000;
+const NAME_FLAGS: u16 = TRACED | GENERATED;
 /// The offset of a run's cause byte.
 const CAUSE: usize = 16;
 /// A flag in the cause byte: the run is exempt from the overlap policy.
@@ -201,6 +204,21 @@ impl PackedBody {
         }
         out.raw(payload);
         Self(out.into_boxed_slice())
+    }
+
+    /// Marks a task's id as generated.
+    pub(crate) fn with_generated_id(mut self) -> Self {
+        if let Some([_, _, _, high]) = self.0.first_chunk_mut::<TASK_HEAD>() {
+            *high |= GENERATED.to_le_bytes()[1];
+        }
+        self
+    }
+
+    /// Whether a task's id is marked as generated. A task that is edited or that returns from
+    /// history gets a new body, so its id then counts as chosen.
+    pub(crate) fn has_generated_id(&self) -> bool {
+        let head = self.0.first_chunk::<TASK_HEAD>();
+        head.is_some_and(|&[_, _, c, d]| u16::from_le_bytes([c, d]) & GENERATED != 0)
     }
 
     pub(crate) fn run(
@@ -253,7 +271,7 @@ impl PackedBody {
             let (id, name) = (from.u16()?, from.u16()?);
             let is_traced = name & TRACED != 0;
             let id = from.take(id.into())?;
-            let name = from.take((name & !TRACED).into())?;
+            let name = from.take((name & !NAME_FLAGS).into())?;
             !id.is_empty()
                 && core::str::from_utf8(id).is_ok()
                 && core::str::from_utf8(name).is_ok()
@@ -269,7 +287,8 @@ impl PackedBody {
     fn lengths(&self) -> (usize, usize) {
         match self.0.first_chunk::<TASK_HEAD>() {
             Some(&[a, b, c, d]) => {
-                (u16::from_le_bytes([a, b]).into(), (u16::from_le_bytes([c, d]) & !TRACED).into())
+                let name = u16::from_le_bytes([c, d]) & !NAME_FLAGS;
+                (u16::from_le_bytes([a, b]).into(), name.into())
             }
             None => (0, 0),
         }

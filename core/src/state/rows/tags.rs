@@ -69,12 +69,15 @@ pub(crate) mod start {
 
 /// Flags in the priority byte of a `Create` command. A priority is at most 9.
 pub(crate) mod priority {
+    /// The id was generated for this submit (P8.2).
+    pub(crate) const GENERATED: u8 = 0x10;
     /// The number of a dedup entry follows, after any trace context (P8.2).
     pub(crate) const ABSENT: u8 = 0x20;
     /// A trace context follows.
     pub(crate) const TRACED: u8 = 0x40;
     /// The request is a resend (P8.2).
     pub(crate) const RESEND: u8 = 0x80;
+    pub(crate) const FLAGS: u8 = GENERATED | ABSENT | TRACED | RESEND;
 }
 
 /// The kind of a rerun. Optional prefixes precede it in this order:

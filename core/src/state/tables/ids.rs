@@ -17,7 +17,7 @@ use crate::state::rows::dedup::{DedupEntry, EvictionMark, PartitionId};
 /// Marks an index value as the place of a dedup entry, not a slot.
 const DEDUP_BIT: u32 = 1 << 31;
 /// The places in the partly used first and last pages of all partitions.
-const UNUSED_PLACES_MAX: u64 = 2 * PAGE * (u16::MAX as u64 + 1);
+const UNUSED_PLACES_MAX: u64 = 2 * PAGE * PartitionId::COUNT;
 
 // Neither a slot nor a place ever has this bit.
 const _: () = assert!(4 * limits::LIVE_TASKS_CEILING < DEDUP_BIT as u64);

@@ -193,6 +193,7 @@ fn create(id: &str) -> Create<'_> {
         open: None,
         archived_upstreams: Vec::new(),
         absent_as_of: None,
+        is_id_generated: false,
         trace: "",
     }
 }

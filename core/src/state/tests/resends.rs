@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::levels::{announce, raise};
 use super::{KEY, StateFixture, create, created, profile};
 use crate::api::{Rejection, ResendVerdict, StoredId};
-use crate::member::{FeatureLevels, LEVEL_3};
+use crate::member::{FeatureLevels, LEVEL_3, LEVEL_4, LEVEL_5};
 use crate::spec::{NewTask, QuotasDraft, Schedule, SettingsDraft};
 use crate::state::outbox::TaskRow;
 use crate::state::snapshot::SnapshotLoader;
@@ -303,4 +303,66 @@ fn delayed_first_try_of_an_operation_does_not_execute_again() {
         assert_eq!(cancel(&format!("t{number}"), &format!("k{number}"), false), Applied::Done);
     }
     assert_eq!(cancel("b", "late", false), FORGOTTEN);
+}
+
+fn generated(id: &str) -> Command<'_> {
+    Command::Create(Create { is_id_generated: true, ..create(id) })
+}
+
+fn finish_generated(rig: &mut StateFixture, id: &str) {
+    created(rig.one(generated(id)));
+    rig.restart();
+    archive(rig, id);
+}
+
+#[test]
+fn generated_ids_are_evicted_before_chosen_ones() {
+    let mut rig = at_level_1(8).at_level(LEVEL_5);
+    let chosen = ["a", "b", "c", "d", "e", "shop/f"];
+    chosen.into_iter().for_each(|id| _ = finish(&mut rig, id));
+    (0..20).for_each(|number| finish_generated(&mut rig, &format!("g{number}")));
+    rig.restart();
+    for id in chosen {
+        assert_eq!(unmarked(&mut rig, id, None), REPEATED, "{id}");
+    }
+    assert!(!rig.state.checks_chosen_ids() && !rig.state.forgets_ids_early());
+    created(unmarked(&mut rig, "new", None));
+    assert_eq!(resend(&mut rig, "g19", None), REPEATED);
+    assert_eq!(resend(&mut rig, "g0", None), EVICTED);
+}
+
+#[test]
+fn evicted_chosen_id_needs_history_only_in_its_namespace_and_window() {
+    let mut rig = at_level_1(1).at_level(LEVEL_4);
+    finish(&mut rig, "a");
+    finish(&mut rig, "b");
+    assert_eq!(rig.one(generated("g")), Applied::Refused(Refusal::Malformed));
+    created(unmarked(&mut rig, "at-level-4", None));
+
+    let mut rig = rig.at_level(LEVEL_5);
+    rig.restart();
+    assert_eq!(unmarked(&mut rig, "a", None), EVICTED);
+    created(rig.one(generated("g")));
+    created(unmarked(&mut rig, "shop/new", None));
+    // Evictions of generated ids do not outdate what history has shown.
+    let as_of = Some(rig.state.dedup_position().as_of);
+    archive(&mut rig, "g");
+    created(unmarked(&mut rig, "new", as_of));
+    rig.advance(3_600);
+    created(unmarked(&mut rig, "a", None));
+}
+
+#[test]
+fn deleted_generated_id_does_not_outlast_the_chosen_task_that_took_it() {
+    let mut rig = at_level_1(40).at_level(LEVEL_5);
+    let target = created(rig.one(generated("taken")));
+    rig.one(Command::Delete { target, cancel: true });
+    finish(&mut rig, "taken");
+    (0..40).for_each(|number| _ = finish_checked(&mut rig, &format!("c{number}")));
+    assert_eq!(unmarked(&mut rig, "taken", None), EVICTED);
+}
+
+fn finish_checked(rig: &mut StateFixture, id: &str) -> TaskRow {
+    created(unmarked(rig, id, Some(u64::MAX)));
+    archive(rig, id)
 }

@@ -68,8 +68,8 @@ pub(crate) struct SettingsArgs {
     /// current number takes effect after 1h
     #[arg(long, value_name = "N")]
     dedup_ids_max: Option<u64>,
-    /// In these namespaces (comma-separated, or '*' for every id), check submits in the history
-    /// database if their ids may have been forgotten early. Replaces the previous list
+    /// In these namespaces (comma-separated, or '*' for every id), check every submit like a
+    /// resend, even if its id is generated. Replaces the previous list
     #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
     strict_dedup: Vec<String>,
     /// Memory quota of a namespace, such as shop=4GiB, or shop=default to remove it (repeatable).

@@ -25,9 +25,8 @@ use crate::show::pitfalls;
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TaskOptions {
     /// Task id (default: a new UUID). Submitting the same task again with the same id does not
-    /// create a duplicate until 1 hour after it finishes. A cluster that finishes more tasks per
-    /// hour than its --dedup-ids-max forgets ids sooner, unless --strict-dedup covers them (see
-    /// `dtask cluster settings`). With about the same --in, the task keeps its first due time
+    /// create a duplicate until 1 hour after it finishes. With about the same --in, the task keeps
+    /// its first due time
     #[arg(long)]
     pub id: Option<String>,
     #[command(flatten)]
@@ -237,7 +236,8 @@ impl TaskOptions {
         now: Timestamp,
     ) -> Result<v1::TaskSpec, Failure> {
         let id = self.id.clone().unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
-        let spec = v1::TaskSpec { id, r#type: kind.to_owned(), payload, ..self.what.spec(now)? };
+        let (r#type, id_generated) = (kind.to_owned(), self.id.is_none());
+        let spec = v1::TaskSpec { id, id_generated, r#type, payload, ..self.what.spec(now)? };
         // The node validates again. Checking here reports mistakes without a cluster.
         convert::spec::new_task(spec.clone(), String::new)?;
         pitfalls::refuse_literal_secrets(&spec)?;

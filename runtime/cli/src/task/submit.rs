@@ -180,8 +180,9 @@ impl SubmitArgs {
         let mut text = fields::of_spec(&read)?;
         text.extend(fields::of_spec(&self.options.what.spec(crate::now())?)?);
         let id = self.options.id.clone().or(Some(read.id).filter(|id| !id.is_empty()));
+        let (id_generated, payload) = (id.is_none(), read.payload);
         let id = id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
-        let mut spec = v1::TaskSpec { id, payload: read.payload, ..fields::to_spec(&text)? };
+        let mut spec = v1::TaskSpec { id, id_generated, payload, ..fields::to_spec(&text)? };
         if spec.every.is_some() && self.options.what.has_local_time() {
             spec.timezone.clear();
         }
@@ -265,7 +266,11 @@ pub(crate) async fn submit(
         })
         .await;
     answer.map_err(|failure| match failure.code {
-        // The user does not know a generated id, so the hint includes it.
+        // The user does not know a generated id, and a busy cluster does not reserve it for long.
+        code::UNKNOWN if spec.id_generated => failure.hint(format!(
+            "unless `dtask task get {0}` finds the task, repeat the command with --id {0}",
+            spec.id
+        )),
         code::UNKNOWN => {
             failure.hint(format!("repeat the command with --id {}", shell_quote(&spec.id)))
         }

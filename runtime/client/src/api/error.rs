@@ -61,13 +61,12 @@ impl ApiError {
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail).retry_after_ms(ELECTION_RETRY_MS)
     }
 
-    /// The id of a resent request may have left the deduplication window. Retrying cannot help.
+    /// The id of a request may have left the deduplication window. Retrying cannot help.
     pub fn forgotten() -> Self {
         let detail = "this id may have been evicted early from the deduplication window, so the \
                       task may already have run; it was not submitted again. Check whether it \
-                      ran before you use a new id. The cluster setting dedup_ids_max limits how \
-                      many ids are remembered, and strict_dedup extends this check to submits that \
-                      are not resends";
+                      ran before you submit it without an id. To prevent this, raise the cluster \
+                      setting dedup_ids_max, or give the cluster a history database";
         Self::new(Code::Unknown, Reason::OutcomeUnknown, detail)
     }
 

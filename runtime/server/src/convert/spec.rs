@@ -31,13 +31,15 @@ pub fn new_task(
 /// place, because it is too large to move cheaply.
 pub(crate) fn take_task(spec: &mut v1::TaskSpec) -> Result<(NewTask, String), ApiError> {
     let id = std::mem::take(&mut spec.id);
+    let absent_as_of = spec.id_generated.then_some(dtask_core::spec::task::Absence::GENERATED);
     let has_steps = !spec.steps.is_empty() || spec.r#type == STEPS;
     let task = if has_steps {
         super::steps::workflow(std::mem::take(spec), &id)
     } else {
         check(spec, &id)
     };
-    task.map(|task| (task, id)).map_err(|errors| invalid_fields(&errors))
+    let task = task.map_err(|errors| invalid_fields(&errors))?;
+    Ok((NewTask { absent_as_of, ..task }, id))
 }
 
 /// Parses the policies for daylight saving changes. Unspecified means `Auto`.

@@ -30,6 +30,7 @@ pub struct NodeStatus {
     streams: Arc<IncomingStreams>,
     election: ElectionWait,
     strict_dedup: RwLock<StrictDedup>,
+    checks_chosen_ids: AtomicBool,
     peer_versions: RwLock<BTreeMap<NodeId, String>>,
     authenticator: Arc<Authenticator>,
 }
@@ -53,6 +54,7 @@ impl NodeStatus {
             streams: Arc::default(),
             election: ElectionWait::default(),
             strict_dedup: RwLock::default(),
+            checks_chosen_ids: AtomicBool::new(false),
             peer_versions: RwLock::default(),
             authenticator,
         }
@@ -127,6 +129,11 @@ impl NodeStatus {
         ids.any(|id| strict.covers(id))
     }
 
+    /// Whether a chosen id has been evicted early, so that submits with such ids may need history.
+    pub fn checks_chosen_ids(&self) -> bool {
+        self.checks_chosen_ids.load(Ordering::Relaxed)
+    }
+
     /// Logs an event of the node, and updates the status and the metrics.
     pub fn record(&self, note: &LogEvent) {
         let node = self.id.0;
@@ -158,6 +165,7 @@ impl NodeStatus {
             LogEvent::StrictDedup(value) => {
                 *self.strict_dedup.write().unwrap_or_else(PoisonError::into_inner) = value.clone();
             }
+            LogEvent::ChosenIdsChecked(it) => self.checks_chosen_ids.store(*it, Ordering::Relaxed),
             LogEvent::Attempts(samples) => self.metrics.sampled(samples),
             LogEvent::LeaseExpired { token, task, worker } => {
                 self.metrics.lease_expired();

@@ -76,14 +76,14 @@ fn reached_limits(cluster: &ClusterView) -> impl Iterator<Item = String> {
     tasks.into_iter().chain(namespaces).filter(move |_| leads)
 }
 
-/// Warns that the dedup table overflows, because a repeated id then runs again without an error.
+/// Warns that the dedup table overflows, because a repeated cancel, trigger, retry or backfill then
+/// executes again without an error. Below feature level 5, so does a repeated submit.
 fn forgotten_ids(cluster: &ClusterView) -> Option<String> {
     (cluster.forgets_ids_early && cluster.leader == Some(cluster.node)).then(|| {
         format!(
             "ids or idempotency keys are being forgotten before their 1-hour window ends, so a \
              repeated request can run twice; the cluster remembers {} of them. Raise that with \
-             `dtask cluster settings --dedup-ids-max N`, or have task ids checked in the history \
-             database with `dtask cluster settings --strict-dedup NAMESPACE` ('*' for all)",
+             `dtask cluster settings --dedup-ids-max N`",
             cluster.dedup_ids_max
         )
     })

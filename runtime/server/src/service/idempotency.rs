@@ -46,7 +46,14 @@ impl IdempotencyKey {
     pub(super) fn assign_id(&self, index: Option<usize>, draft: &mut v1::TaskSpec) {
         if draft.id.is_empty() {
             draft.id = self.id(index).unwrap_or_else(fresh_id);
+            draft.id_generated |= self.0.is_none();
         }
+    }
+
+    /// The key that must be recorded, once the tasks have their ids. If all of those are generated,
+    /// the key is too, and only a marked resend repeats it.
+    pub(super) fn unless_generated(self, tasks: &[v1::TaskSpec]) -> Self {
+        Self(self.0.filter(|_| tasks.is_empty() || tasks.iter().any(|task| !task.id_generated)))
     }
 
     /// The hash of the request's content, including its task ids. It is 0 without a key.
@@ -77,6 +84,7 @@ impl IdempotencyKey {
 pub(super) fn hashed_form(spec: &v1::TaskSpec) -> v1::TaskSpec {
     let mut spec =
         v1::TaskSpec { traceparent: String::new(), tracestate: String::new(), ..spec.clone() };
+    spec.id_generated = false;
     let texts = [&spec.unique, &spec.on_finish, &spec.on_failure, &spec.hook_queue];
     if texts.iter().any(|text| !text.is_empty())
         || spec.durable

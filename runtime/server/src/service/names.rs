@@ -44,7 +44,7 @@ impl Api {
         let Some(space) = &self.context.namespace else { return };
         for task in tasks {
             if task.id.is_empty() && request_id.is_empty() {
-                task.id = fresh_id();
+                (task.id, task.id_generated) = (fresh_id(), true);
             }
             self.qualify(&mut [&mut task.id]);
             qualify_text(space, &mut task.name);

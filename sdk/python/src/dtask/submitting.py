@@ -22,6 +22,12 @@ REQUEST_BYTES_MAX = 4_000_000
 _STARTS = ("at", "delay")
 
 
+class GeneratedId(str):
+    """An id that no caller relies on to prevent a second run. A busy cluster forgets such ids before chosen ones."""
+
+    __slots__ = ()
+
+
 class Submission:
     """A task that is about to be submitted. Submit middleware can change its options, tags and trace context."""
 
@@ -36,7 +42,7 @@ class Submission:
         }
         """The other options by name, such as `priority` or `delay`. Options that nobody set are absent."""
         given_id = pop_id(self.options)
-        self._id: str = given_id or str(uuid.uuid4())
+        self._id: str = given_id or GeneratedId(uuid.uuid4())
         self._is_id_generated = not given_id
         check_start(self.options)
         self._start = next((name for name in _STARTS if self.options.get(name) is not None), "")
@@ -47,7 +53,7 @@ class Submission:
     @property
     def id(self) -> str:
         """The id that the caller gave, or a generated one."""
-        return self._id
+        return str(self._id)
 
     @property
     def type(self) -> str:
@@ -158,6 +164,7 @@ def build_spec(call: Call[Any], given: dict[str, Any]) -> t.TaskSpec:
     check_start(given)
     id, delay = pop_id(given), given.pop("delay", None)
     spec = call.spec_with(id, given)
+    spec.id_generated = not id or isinstance(id, GeneratedId)
     if delay is not None:
         # A test may have replaced the clock, which only a stand-in for the cluster follows.
         now = time.time_ns() // 1_000 if interception.cluster else clock.time_us()

@@ -161,6 +161,7 @@ fn create<'a>(id: &'a str, edit: impl FnOnce(&mut Create<'a>)) -> Command<'a> {
         open: None,
         archived_upstreams: Vec::new(),
         absent_as_of: None,
+        is_id_generated: false,
         trace: "",
     };
     edit(&mut it);

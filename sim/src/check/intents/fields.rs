@@ -58,7 +58,11 @@ pub(super) fn intents_of_request(request: &Request) -> Vec<(usize, Intent<'_>)> 
             let is_resend = matches!(request, Request::Resubmit(_));
             let submits = tasks.iter().map(|task| Intent::Submit {
                 spec: Spec::of_task(task),
-                recalled: format!("{:?} {:?}", task.archived_upstreams, task.absent_as_of),
+                recalled: format!(
+                    "{:?} {:?}",
+                    task.archived_upstreams,
+                    task.absent_as_of.and_then(|it| it.as_of)
+                ),
                 trace: task.trace.as_stored(),
                 is_resend,
             });
@@ -191,6 +195,8 @@ pub(super) fn intents_of_command<'a>(
                 start,
                 archived_upstreams,
                 absent_as_of,
+                // The leader drops it below level 5.
+                is_id_generated: _,
                 trace,
                 profile: _,
                 open: _,

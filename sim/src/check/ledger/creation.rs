@@ -27,6 +27,9 @@ impl Ledger {
         let Ok(profile) = entry.bytes.profile(create.profile) else {
             return Err(Violation::new("S8", format!("entry {} lacks a profile", entry.index)));
         };
+        if matches!(answer, Applied::Refused(Refusal::Evicted | Refusal::Forgotten)) {
+            self.s154_unmarked_submit_is_checked_for_a_reason(create)?;
+        }
         if let Some(meaning) = self.s111_submit_meets_the_holder(create, &profile, answer)? {
             return Ok(meaning);
         }
@@ -96,11 +99,12 @@ impl Ledger {
         };
         let serial = task.serial.0;
         self.add(task, create.id.into(), kind, profile, not_before)?;
-        self.by_id.insert(create.id.into(), serial);
+        let is_id_reused = self.by_id.insert(create.id.into(), serial).is_some();
         if let Some(record) = self.records.get_mut(&serial) {
             (record.spec_hash, record.payload_hash) = (said, xxh3_64(create.payload));
             record.priority = create.priority;
             record.is_from_resend = create.is_resend;
+            (record.is_id_generated, record.is_id_reused) = (create.is_id_generated, is_id_reused);
             record.trace = create.trace.into();
             record.visible.name = create.name.into();
             if let Start::At(at) = create.start {
@@ -165,6 +169,8 @@ impl Ledger {
             spec_hash: 0,
             payload_hash: 0,
             is_from_resend: false,
+            is_id_generated: self.is_at_level_5(),
+            is_id_reused: false,
             keeps_phase: false,
             trace: Box::default(),
             revision: 1,

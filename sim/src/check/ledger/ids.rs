@@ -1,5 +1,5 @@
-//! Checks task ids (S7, S9): an id names one task, and only a submit with that task's spec counts
-//! as a repeat.
+//! Checks task ids (S7, S9, S153): an id names one task, and only a submit with that task's spec
+//! counts as a repeat.
 
 use dtask_core::limits;
 use dtask_core::spec::Profile;
@@ -64,6 +64,14 @@ impl Ledger {
         let long_ago = |record: &LedgerRecord| {
             record.done.is_some() && entry.at.since(record.done_at) >= limits::DEDUP_WINDOW
         };
+        let is_chosen = self.is_at_level_5() && !create.is_id_generated && !record.is_id_generated;
+        hold!(
+            "S153",
+            !is_chosen || create.is_resend || record.deleted || long_ago(record),
+            "entry {} creates a second task with the chosen id {}",
+            entry.index,
+            create.id
+        );
         // A first try that its resend overtook is recognized for 1 hour.
         let is_recognized =
             !record.is_from_resend || entry.at.since(record.created_at()) < limits::DEDUP_WINDOW;

@@ -121,6 +121,10 @@ pub struct LedgerRecord {
     pub payload_hash: u64,
     /// A marked resend created the task.
     pub(super) is_from_resend: bool,
+    /// The task's id was generated, by its client or by the cluster.
+    pub(super) is_id_generated: bool,
+    /// An earlier task had the same id.
+    pub(super) is_id_reused: bool,
     /// Whether a schedule has stopped firing, which keeps an interval's phase.
     pub(super) keeps_phase: bool,
     /// The stored form of a task's trace context.

@@ -1,9 +1,10 @@
 //! Checks the replies to resent submits whose ids may have been evicted early (S9).
 
 use dtask_core::api::{Accepted, Rejection};
+use dtask_core::limits::GENERATED_ID_WEIGHT;
 use dtask_core::namespace;
 use dtask_core::spec::{NewTask, Schedule};
-use dtask_core::state::Start;
+use dtask_core::state::{Create, Start};
 
 use super::Ledger;
 use super::ids::hash_spec;
@@ -12,8 +13,10 @@ use crate::check::{Verdict, Violation, hold};
 /// Each namespace has one partition of the deduplication table for each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum IdKind {
-    /// A task id, or the request id of a submit.
+    /// A chosen task id, or the request id of a submit.
     Task,
+    /// A generated task id.
+    Generated,
     /// The request id of a cancel, rerun or backfill.
     Operation,
 }
@@ -22,6 +25,10 @@ impl Ledger {
     /// Counts a task id or request id that will enter the deduplication table.
     pub(super) fn count_kept_id(&mut self, id: &str, kind: IdKind) {
         self.ids_kept += 1;
+        self.count_in_partition(id, kind);
+    }
+
+    fn count_in_partition(&mut self, id: &str, kind: IdKind) {
         *self.ids_kept_by_partition.entry((namespace::of(id).into(), kind)).or_default() += 1;
     }
 
@@ -41,8 +48,48 @@ impl Ledger {
     }
 
     pub(super) fn count_kept_task(&mut self, serial: u64) {
-        let id = self.records[&serial].id.clone();
-        self.count_kept_id(&id, IdKind::Task);
+        let task = &self.records[&serial];
+        let (id, is_generated) = (task.id.clone(), task.is_id_generated);
+        // These can turn a generated id into a chosen one.
+        let may_be_chosen =
+            task.is_id_reused || task.revision > 1 || task.rerun_index > 0 || self.is_restored;
+        self.count_kept_id(&id, if is_generated { IdKind::Generated } else { IdKind::Task });
+        if is_generated && may_be_chosen {
+            self.count_in_partition(&id, IdKind::Task);
+        }
+    }
+
+    fn kept_in_partition(&self, id: &str, kind: IdKind) -> u64 {
+        self.ids_kept_by_partition.get(&(namespace::of(id).into(), kind)).copied().unwrap_or(0)
+    }
+
+    /// Whether the cluster reserves this task's id however many other ids it has (S153).
+    pub fn is_chosen(&self, task: &NewTask) -> bool {
+        self.is_at_level_5() && !task.is_id_generated()
+    }
+
+    /// Checks a submit that was refused because its id may have been evicted. L32: the first try of
+    /// a generated id never is. S154: that of a chosen id is only if its namespace's chosen ids have
+    /// exceeded their part of the table, toward which generated ids count for little.
+    pub(super) fn s154_unmarked_submit_is_checked_for_a_reason(
+        &self,
+        create: &Create<'_>,
+    ) -> Verdict {
+        let (id, kept) = (create.id, &self.ids_kept_by_partition);
+        if create.is_resend || self.is_strict(id) || self.was_resent(id) {
+            return Ok(());
+        }
+        hold!("L32", self.is_at_level_5() && !create.is_id_generated, "{id} needs history");
+        let part = |kind| if kind == IdKind::Generated { 1 } else { GENERATED_ID_WEIGHT };
+        let parts: u64 = kept.keys().map(|(_, kind)| part(*kind)).sum();
+        let own = self.kept_in_partition(id, IdKind::Task);
+        hold!(
+            "S154",
+            self.is_restored || own * parts > self.ids_max * GENERATED_ID_WEIGHT,
+            "{id} needs history with a table of {}, but the namespaces have used {kept:?}",
+            self.ids_max
+        );
+        Ok(())
     }
 
     /// S9: only a namespace that has exceeded an equal part of the table loses ids early.
@@ -53,7 +100,10 @@ impl Ledger {
     /// S9: likewise for each kind of id, so that task ids never evict a few operation keys.
     pub(super) fn s9_evicted_partition_exceeded_its_part(&self, id: &str, kind: IdKind) -> Verdict {
         let kept = &self.ids_kept_by_partition;
-        let own = kept.get(&(namespace::of(id).into(), kind)).copied().unwrap_or(0);
+        let mut own = self.kept_in_partition(id, kind);
+        if kind == IdKind::Task {
+            own = own.max(GENERATED_ID_WEIGHT * self.kept_in_partition(id, IdKind::Generated));
+        }
         hold!(
             "S9",
             own * kept.len() as u64 > self.ids_max,

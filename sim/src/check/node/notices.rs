@@ -27,6 +27,7 @@ pub(super) struct Notices {
     /// The newest unstored change that a reader has asked this follower for in this turn.
     wanted: Option<u64>,
     strict_dedup: StrictDedup,
+    checks_chosen_ids: bool,
     /// The term and leader that it has last logged as a follower.
     following: (u64, Option<NodeId>),
     split_at: Option<Instant>,
@@ -131,6 +132,7 @@ impl Notices {
             match note {
                 LogEvent::Following { term, leader } => self.following = (*term, *leader),
                 LogEvent::StrictDedup(setting) => self.strict_dedup.clone_from(setting),
+                LogEvent::ChosenIdsChecked(it) => self.checks_chosen_ids = *it,
                 LogEvent::Attempts(samples) => {
                     let ends = samples
                         .iter()
@@ -156,6 +158,8 @@ impl Notices {
         hold!("L11", is_logged, "a node logs {:?} as {role:?}", self.following);
         let is_told = self.strict_dedup == state.quotas().strict_dedup;
         hold!("L16", is_told, "the host still enforces {:?}", self.strict_dedup);
+        let is_told = self.checks_chosen_ids == state.checks_chosen_ids();
+        hold!("L16", is_told, "the host does not know whether chosen ids are checked");
         if turn.warns(Topic::NoMajority) {
             let is_new = self.split_at.replace(now).is_none_or(|at| now.since(at) >= millis(3_000));
             hold!("L11", is_new && !turn.world.is_sound, "a split is reported that has not begun");

@@ -75,6 +75,7 @@ fn inherit(solo: &mut Solo, task: NewTask, next: Timestamp) -> Verdict {
             priority,
             is_resend,
             absent_as_of,
+            is_id_generated: false,
             start,
             open,
             archived_upstreams,

@@ -177,6 +177,7 @@ fn create(id: &str) -> Create<'_> {
         priority: 5,
         is_resend: false,
         absent_as_of: None,
+        is_id_generated: false,
         start: Start::Ready,
         open: None,
         archived_upstreams: Vec::new(),

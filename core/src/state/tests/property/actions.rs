@@ -395,6 +395,7 @@ fn create(id: u8, spec: u8, open: Option<InstanceId>, ids: &[String]) -> Create<
         open,
         archived_upstreams: Vec::new(),
         absent_as_of: None,
+        is_id_generated: false,
         trace: "",
     }
 }

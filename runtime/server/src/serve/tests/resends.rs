@@ -142,43 +142,45 @@ async fn set(cluster: &TestCluster, settings: &Value) -> Value {
     reply.body
 }
 
+async fn submit(cluster: &TestCluster, tasks: Vec<v1::TaskSpec>) -> Vec<String> {
+    let request = v1::SubmitTasksRequest { tasks, ..Default::default() };
+    outcomes(cluster.tasks(0).await.submit_tasks(request).await.expect("results").into_inner())
+}
+
+fn generated(id: &str) -> v1::TaskSpec {
+    v1::TaskSpec { id_generated: true, ..task(id, "nobody") }
+}
+
 #[tokio::test]
-async fn strict_dedup_answers_unmarked_repeats_from_history() {
+async fn evicted_chosen_id_is_answered_from_history_and_generated_ids_need_none() {
     let (cluster, first) = overflowed(1).await;
-    let submit = async |tasks| {
-        let request = v1::SubmitTasksRequest { tasks, ..Default::default() };
-        outcomes(cluster.tasks(0).await.submit_tasks(request).await.expect("results").into_inner())
-    };
-    let warning = async || {
-        let troubles = cluster.view(0).await.troubles;
-        troubles.into_iter().find(|it| it.contains("forgotten before their 1-hour window"))
-    };
-    let warning = cluster.until("the overflow is reported", warning).await;
-    assert!(warning.contains("--dedup-ids-max") && warning.contains("--strict-dedup"), "{warning}");
     assert_eq!(call(&cluster, 0, "DELETE /v1/tasks/done-9", "", "").await.status, 200);
-    let worker = cluster.worker();
-    let unmarked = || task("unmarked", "noop");
-    assert_eq!(submit(vec![unmarked()]).await, ["new"]);
-    call(&cluster, 0, "GET /v1/tasks/unmarked/wait?timeout=60s", "", "").await;
-    all_stored(&cluster).await;
-    run(&cluster, ["last-3", "last-4"].map(|id| task(id, "noop"))).await;
-    drop(worker);
-
-    set(&cluster, &json!({"strict_dedup": ["other"]})).await;
-    assert_eq!(submit(vec![unmarked()]).await, ["new"], "the setting does not cover this id");
-    // A marked resend created this task, so an unmarked submit may be its delayed first try.
-    assert_eq!(submit(vec![done(0)]).await, ["OUTCOME_UNKNOWN"]);
-
-    set(&cluster, &json!({"strict_dedup": ["*"]})).await;
     let changed = v1::TaskSpec { payload: "[2]".into(), ..done(2) };
-    let seen = submit(vec![done(1), task("fresh", "nobody"), changed, done(9)]).await;
+    let seen = submit(&cluster, vec![done(1), task("fresh", "nobody"), changed, done(9)]).await;
     assert_eq!(seen, [&*first[1].created_at.to_string(), "new", "ID_CONFLICT", "new"]);
 
+    // A task with a generated id does not overtake one with the same key that is being checked.
+    let keyed = |spec| v1::TaskSpec { key: "k".into(), ..spec };
+    let tasks = [keyed(task("first", "nobody")), keyed(generated("second"))];
+    let accepted = submit_all(&mut cluster.tasks(0).await, tasks).await;
+    assert!(accepted[0].incarnation < accepted[1].incarnation);
+
+    cluster.change_history("ALTER TABLE dtask_gaps RENAME TO hidden");
+    let batch = vec![task("", "nobody"), done(3), generated("own")];
+    assert_eq!(submit(&cluster, batch).await, ["new", "OUTCOME_UNKNOWN", "new"]);
+    let post = async |key, body| call(&cluster, 0, "POST /v1/tasks", key, body).await;
+    assert_eq!(post("", r#"{"type": "nobody"}"#).await.status, 201);
+    let refused = post("Idempotency-Key: order-7\r\n", r#"{"type": "nobody"}"#).await;
+    assert!(refused.head.to_lowercase().contains("retry-after"), "{}", refused.text);
+    cluster.change_history("ALTER TABLE hidden RENAME TO dtask_gaps");
+
     cluster.change_history("INSERT INTO dtask_gaps VALUES (1, 2, 1, 0, 1, NULL)");
-    let unknown = || vec![task("unknown", "nobody")];
-    assert_eq!(submit(unknown()).await, ["OUTCOME_UNKNOWN"]);
+    let batch = vec![task("unknown", "nobody"), generated("after-gap")];
+    assert_eq!(submit(&cluster, batch).await, ["OUTCOME_UNKNOWN", "new"]);
+    set(&cluster, &json!({"strict_dedup": ["*"]})).await;
+    assert_eq!(submit(&cluster, vec![generated("strict")]).await, ["OUTCOME_UNKNOWN"]);
     set(&cluster, &json!({"strict_dedup": []})).await;
-    assert_eq!(submit(unknown()).await, ["new"]);
+    assert_eq!(submit(&cluster, vec![generated("strict")]).await, ["new"]);
     cluster.stop_all().await;
 }
 

@@ -52,6 +52,7 @@ impl Api {
         let key = IdempotencyKey::check(&request.request_id, ID_MAX)
             .map_err(|error| self.count_refusal(error))?;
         key.assign_id(None, draft);
+        let key = key.unless_generated(std::slice::from_ref(draft));
         // Only a follower needs a copy, for forwarding.
         let copy = (!self.status.is_leader()).then(|| request.clone());
         let content = key.content_hash(|| v1::SubmitTasksRequest {
@@ -126,6 +127,7 @@ impl Api {
         for (index, task) in request.tasks.iter_mut().enumerate() {
             key.assign_id(Some(index), task);
         }
+        let key = key.unless_generated(&request.tasks);
         let copy = (!self.status.is_leader()).then(|| request.clone());
         let content = key.content_hash(|| v1::SubmitTasksRequest {
             request_id: key.0.clone().unwrap_or_default(),
@@ -292,20 +294,6 @@ impl Api {
                 results[index] = answer;
             }
             dependents = places.into_iter().zip(tasks).collect();
-        }
-    }
-
-    /// Proposes tasks, and checks their ids in history if necessary. They may have to be proposed
-    /// again, so they keep their turn.
-    async fn propose_checked(
-        &self,
-        tasks: Vec<NewTask>,
-        retry: bool,
-        turn: Option<&mut BatchTurn>,
-    ) -> Result<Vec<Result<Accepted, Rejection>>, NotServed> {
-        match self.may_need_history(&tasks, retry) {
-            true => Box::pin(self.propose_with_history(tasks, retry)).await,
-            false => self.propose(tasks, false, turn).await,
         }
     }
 

@@ -22,6 +22,7 @@ from dtask.celery.broker import Broker, find
 from dtask.celery.message import Message, digest, valid_name
 from dtask.errors import Busy, Conflict, OutcomeUnknown, Unreachable
 from dtask.spec import Call, Options
+from dtask.submitting import GeneratedId
 
 RETRIES_MAX = 10_000
 # Celery decides whether a task runs again, and enforces its time limits, so the cluster's own rules stay out of the way.
@@ -81,7 +82,8 @@ class Outgoing:
     def call(self, has_suffix: bool = False) -> Call[Any]:
         message = self.message
         options: Options = {**_OPTIONS, "queue": self.queue, "priority": self.priority}
-        when = {"id": self._id(has_suffix), "at": message.eta(self.broker.app)}
+        # Celery runs every message, whatever its id, and `submit` looks for a repeat in history itself.
+        when = {"id": GeneratedId(self._id(has_suffix)), "at": message.eta(self.broker.app)}
         return Call(valid_name(message.headers["task"]), message.encode(), options, when=when)
 
     def submit(self, is_reused: bool = False) -> None:

@@ -21,7 +21,7 @@ from dtask.app import App
 from dtask.context import Context
 from dtask.django.storage import StorageStore
 from dtask.spec import Call, Options
-from dtask.submitting import build_spec, pop_id
+from dtask.submitting import GeneratedId, build_spec, pop_id
 from dtask.times import Duration
 from dtask.transport import finish
 
@@ -100,7 +100,7 @@ def submit_on_commit(
     if not isinstance(call, Call):
         raise TypeError(f"submit_on_commit needs a call, not {type(call).__name__}; pass function.call(arguments)")
     given = call.merged({"id": id, "at": at, "delay": delay, **options})
-    task_id = pop_id(given) or str(uuid.uuid4())
+    task_id = pop_id(given) or GeneratedId(uuid.uuid4())
     # Raise for a wrong option now, while the transaction can still roll back.
     app = graph.app_of(call)
     resolved = by_name.resolve(call, app.client.words, given)
@@ -112,4 +112,4 @@ def submit_on_commit(
         app.client.submit(call, id=task_id, **given)
 
     transaction.on_commit(lambda: variables.run(submit), using=using)
-    return task_id
+    return str(task_id)

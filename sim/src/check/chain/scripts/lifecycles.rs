@@ -14,8 +14,8 @@ use dtask_core::state::{
 use super::super::variants::{close, text};
 use super::*;
 
-pub(super) const SCRIPTS: [Script; 5] =
-    [fire_times, period_from_finish, ids, unique_keys, departures];
+pub(super) const SCRIPTS: [Script; 6] =
+    [fire_times, period_from_finish, ids, chosen_ids, unique_keys, departures];
 
 /// A command that moves the next fire time must fit the one that is due (P2.2), and a full
 /// namespace refuses every command that adds work (P12.10).
@@ -108,15 +108,37 @@ fn ids(it: &mut Bench) -> Verdict {
         0: ["a/1", "a/2", "a/3"].map(claim) => Done,
         0: [submit("a/x", "", false)] => Refused(Evicted) if !it.state.forgets_ids_early(),
         0: ["b/1", "b/2", "b/3", "c/1", "c/2", "c/3"].map(claim) => Done,
-        0: [submit("b/x", "", true)] => Refused(Evicted) if it.state.forgets_ids_early(),
+        0: [submit("b/x", "", true)] => Refused(Evicted) if it.state.checks_chosen_ids(),
         0: [submit("d/x", "", true), submit("c/x", "", true)] => Refused(Evicted),
         0: [key("1", true), key("2", false), key("3", false)].map(|k| keyed(it, k)) => Fired { .. },
         600: [keyed(it, key("1", false))] => Refused(Forgotten),
         3599: [] => Done if it.state.remembered_ids() == 2 && it.state.forgets_ids_early(),
         3600: [] => Done if it.state.remembered_ids() == 0 && !it.state.forgets_ids_early()
-            && it.state.dedup_position().expired == 0,
+            && !it.state.checks_chosen_ids() && it.state.dedup_position().expired == 0,
         4200: [] => Done if it.state.dedup_position().expired == it.state.changes(),
     }
+    Ok(())
+}
+
+/// Generated ids neither evict a chosen id nor need history, and an evicted chosen id does (P8.2).
+fn chosen_ids(it: &mut Bench) -> Verdict {
+    let submit = |id, is_generated| create(id, |it| it.is_id_generated = is_generated);
+    let finish = |it: &mut Bench, id, is_generated| -> Verdict {
+        script! { it,
+            0: [submit(id, is_generated)] => Created { .. },
+            0: [Cancel { target: it.task(id), key: None }] => Done,
+            0: [it.store_all()] => Done,
+            0: [] => Done,
+        }
+        Ok(())
+    };
+    script! { it, 0: [set_quotas(|it| it.dedup_ids_max = Some(2))] => Done, }
+    finish(it, "a", false)?;
+    ["g1", "g2", "g3"].into_iter().try_for_each(|id| finish(it, id, true))?;
+    script! { it as "S154", 0: [submit("a", false)] => Repeated { .. }, }
+    ["b", "c"].into_iter().try_for_each(|id| finish(it, id, false))?;
+    script! { it as "S153", 0: [submit("a", false)] => Refused(Evicted), }
+    script! { it as "L32", 0: [submit("g4", true)] => Created { .. }, }
     Ok(())
 }
 
