@@ -101,13 +101,17 @@ export const openCalls = (list) =>
       .map((/** @type {string} */ call) => [call, call]),
   );
 
+/** Whether a schedule is due, but waits for a calendar or a time zone. @param {any} task */
+export const isHeld = (task) => task.wait?.code === 'unknown_calendar';
+
 /** A task's next fire time that no calendar closes. @param {any} task @param {At} at */
-export const nextRun = (task, at) => (at.got[openCall(task)] ?? task).next_open_at ?? task.next_run_at;
+export const nextRun = (task, at) =>
+  isHeld(task) ? null : ((at.got[openCall(task)] ?? task).next_open_at ?? task.next_run_at);
 
 /** The schedules of `at.got.schedules`, with their next open fire times and in that order. @param {At} at */
 export const fromTasks = (at) =>
   (at.got.schedules?.tasks ?? [])
-    .filter((/** @type {any} */ task) => task.next_run_at && !task.paused)
+    .filter((/** @type {any} */ task) => task.next_run_at && !task.paused && !isHeld(task))
     .map((/** @type {any} */ task) => ({ ...task, next_run_at: nextRun(task, at) }))
     .sort(
       (/** @type {any} */ a, /** @type {any} */ b) => Date.parse(a.next_run_at) - Date.parse(b.next_run_at),

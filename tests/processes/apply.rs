@@ -236,8 +236,12 @@ fn ended_schedules_are_not_reported_as_healthy_or_left_half_made() -> Result<()>
 
     let archived = "id: over\ntype: x\nevery: 1h\nends_at: 2020-01-01T00:00:00Z\npaused: true\n";
     fs::write(&file, archived)?;
-    run(&cluster, "apply -f tasks.yaml", 0)?;
-    ensure!(task(&cluster, "over")?["starts_at"].is_null());
+    for words in ["apply -f tasks.yaml", "apply -f tasks.yaml --dry-run --exit-code"] {
+        ensure!(run(&cluster, words, 0)?.0.starts_with("! over: not created"));
+    }
+    fs::write(&file, "id: over\ntype: x\ncron_expr: 0 0 25 12 *\nexcept: ['12-25']\n")?;
+    ensure!(run(&cluster, "apply -f tasks.yaml --dry-run", 1)?.0.contains("never fire"));
+    run(&cluster, "task get over", 3)?;
     Ok(())
 }
 
@@ -291,8 +295,8 @@ fn new_and_changed_schedules_are_described_on_stderr() -> Result<()> {
     write(&format!("{later}priority: 7\n"))?;
     ensure!(stderr("apply -f task.yaml")?.is_empty());
     write(&later.replace("0 2 * * *", "0 0 9 ? * 2-6"))?;
-    let error = stderr("apply -f task.yaml")?;
-    ensure!(error.contains("Tuesday through Saturday") && error.contains("Quartz"));
+    let (out, error) = run(&cluster, "apply -f task.yaml --dry-run", 1)?;
+    ensure!(format!("{out}{error}").contains("0 0 9 ? * MON-FRI"), "{out}{error}");
     let error = stderr("task update nightly --cron @daily")?;
     ensure!(error.contains("next fire time 2081-01-01T00:00:00+01:00"));
 

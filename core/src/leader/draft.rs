@@ -233,7 +233,9 @@ fn command_size(command: &Command<'_>) -> usize {
                 + fire.calendar.as_ref().map_or(0, |it| it.bytes())
         }
         Command::SetCalendar(change) => NUMBERS + change.bytes(),
-        Command::Reschedule(moved) => NUMBERS + moved.position.bytes(),
+        Command::Reschedule(moved) => {
+            NUMBERS + moved.position.bytes() + moved.hold.as_ref().map_or(0, |it| it.len())
+        }
         Command::Resume { resume_point, .. } => {
             NUMBERS + resume_point.as_ref().map_or(0, |it| it.position.bytes())
         }

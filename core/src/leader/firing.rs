@@ -20,12 +20,15 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::api::Rejection;
 use crate::id::{RecordRef, Serial};
 use crate::limits;
 use crate::seeded_bugs::Bug;
 use crate::spec::calendars::Position;
 use crate::spec::schedule::{self, FireTimes, ParsedRule};
-use crate::spec::{DstFold, DstGap, ReasonCode, Recurrence, RecurrenceRule, cron, zone};
+use crate::spec::{
+    DstFold, DstGap, FieldError, ReasonCode, Recurrence, RecurrenceRule, cron, zone,
+};
 use crate::state::{
     Command, DueBackfill, DueSchedule, Fire, Reschedule, ResumePoint, SkippedFires, State,
     StoredFire,
@@ -109,7 +112,9 @@ impl ScheduleEvaluator {
         self.reset_budget();
         let (mut moves, mut users) = (Vec::new(), state.calendar_users(from));
         for user in users.by_ref().take(VERIFIED_MAX) {
-            moves.extend(user.rule.moves().then(|| self.replan(user.task, state, at)).flatten());
+            if user.rule.moves() || state.fire_hold(user.task).is_some() {
+                moves.extend(self.replan(user.task, state, at));
+            }
             if self.is_over_budget() {
                 break;
             }
@@ -157,19 +162,21 @@ impl ScheduleEvaluator {
     }
 
     /// The command to propose instead of [`ScheduleEvaluator::fire`] when a due fire time is wrong
-    /// by this node's tables.
+    /// by this node's tables or by the calendars, or must be held.
     pub fn correct(
         &mut self,
         task: RecordRef,
         state: &State,
         at: Timestamp,
     ) -> Option<Command<'static>> {
-        self.reschedule(task, state, at).map(Command::Reschedule)
+        self.reschedule(task, state, at)
+            .or_else(|| self.hold(task, state, at))
+            .map(Command::Reschedule)
     }
 
     fn reschedule(&mut self, task: RecordRef, state: &State, at: Timestamp) -> Option<Reschedule> {
         let stored = state.stored_fire(task)?;
-        if is_moved_by_calendars(stored.recurrence) {
+        if is_moved_by_calendars(stored.recurrence) || state.fire_hold(task).is_some() {
             return self.replan(task, state, at);
         }
         let (to, revision) = (self.corrected(&stored, at)?, state.revision_of(task));
@@ -179,6 +186,7 @@ impl ScheduleEvaluator {
             from: stored.next,
             to,
             position: Position::default(),
+            hold: None,
         })
     }
 
@@ -326,6 +334,25 @@ impl ScheduleEvaluator {
         }
         Some(f(self.cache.entry(key).or_insert(clockwork)))
     }
+}
+
+/// Refuses an ambiguous cron expression, unless the task's `current` rule already has it.
+pub(super) fn check_new_rule(
+    new: &Recurrence,
+    current: Option<&Recurrence>,
+) -> Result<(), Rejection> {
+    let RecurrenceRule::Cron { expr, .. } = &new.rule else { return Ok(()) };
+    if current
+        .is_some_and(|it| matches!(&it.rule, RecurrenceRule::Cron { expr: old, .. } if old == expr))
+    {
+        return Ok(());
+    }
+    cron::check_weekday_numbers(expr).map_err(|FieldError { field, detail, hint, .. }| {
+        Rejection::Invalid {
+            field: field.into(),
+            detail: alloc::format!("{detail}; {hint}").into(),
+        }
+    })
 }
 
 pub(super) fn is_moved_by_calendars(recurrence: &Recurrence) -> bool {

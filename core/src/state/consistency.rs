@@ -306,7 +306,7 @@ fn verify_counts(state: &State, counts: &RecordCounts) -> Result<(), String> {
     let planned = state.records.schedules().due().count();
     demand!(planned == state.records.schedules().due_len(), "the schedules' order differs");
     for (next, serial, slot) in state.records.schedules().due() {
-        let planned = state.records.series(slot).and_then(|schedule| schedule.next_run_at);
+        let planned = state.records.series(slot).and_then(|schedule| schedule.planned());
         let known = state.records.get(slot).is_some_and(|record| record.serial == serial);
         demand!(known && planned == Some(next), "slot {slot} is planned for {next}");
     }

@@ -2,9 +2,9 @@
 
 use alloc::boxed::Box;
 
-use super::{Applied, Command, RaiseLevel, Refusal, State};
+use super::{Applied, Command, RaiseLevel, Refusal, State, calendars};
 use crate::id::NodeId;
-use crate::member::{TEST_LEVEL, release};
+use crate::member::{LEVEL_5, TEST_LEVEL, release};
 use crate::state::changes::ApplyError;
 use crate::state::command::entry::{EntryHeader, EntryRef};
 use crate::state::snapshot::SnapshotError;
@@ -57,6 +57,9 @@ impl State {
             return Err(Refusal::Stale);
         }
         self.meta.level = raise.to;
+        if raise.to == LEVEL_5 {
+            calendars::ignore_passed_ends(self);
+        }
         Ok(Applied::Done)
     }
 

@@ -251,7 +251,8 @@ pub enum WaitCode {
     /// Other runs with the same concurrency key are ahead.
     KeyLimit,
     NoLeader,
-    /// The schedule is due, but the leader's binary does not know its time zone.
+    /// The schedule is due, but a calendar is missing or its dates have run out, or the leader's
+    /// binary does not know its time zone.
     UnknownCalendar,
     /// A durable run waits for a timer.
     Sleep,

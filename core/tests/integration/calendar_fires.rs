@@ -99,8 +99,12 @@ impl Rule {
         let (cron, timezone) = (Some(&*cron), Some(self.zone));
         let draft = TaskDraft { cron, timezone, calendar, ends_at, ..task() };
         let recurrence = recurrence(draft).expect("the task is valid");
-        let stored =
-            StoredCalendar { calendar: model.calendar(), revision: 1, updated_at: hour(0) };
+        let stored = StoredCalendar {
+            calendar: model.calendar(),
+            revision: 1,
+            updated_at: hour(0),
+            end_is_ignored: false,
+        };
         let rule = ParsedRule::new(&recurrence.rule).expect("the rule is valid");
         let calendars = [("c".into(), Arc::new(stored))].into();
         CalendarFires::new(&recurrence, &rule, &calendars).expect("the calendar exists")

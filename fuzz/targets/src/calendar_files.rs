@@ -63,7 +63,7 @@ fn check_calendar(given: &v1::Calendar) {
     let entry = EntryRef::parse(&entry).expect("it was just written");
     assert_eq!(Vec::from_iter(entry.commands()), [Ok(command)]);
 
-    let stored = StoredCalendar { calendar, revision: 1, updated_at: NOW };
+    let stored = StoredCalendar { calendar, revision: 1, updated_at: NOW, end_is_ignored: false };
     let text = write_calendar(&view("a", &stored)).expect("a valid calendar can be exported");
     if let Some(again) = applied(&text) {
         assert_eq!(again, stored.calendar, "{text}");

@@ -27,7 +27,8 @@ pub(crate) fn command<'a>(
             let target = record(u, state)?;
             let from = state.due_time(target, Timestamp::MAX).unwrap_or_default();
             let (revision, to, position) = (state.revision_of(target), time(u)?, position(u)?);
-            Command::Reschedule(Reschedule { target, revision, from, to, position })
+            let hold = (from == to).then(|| "held".into());
+            Command::Reschedule(Reschedule { target, revision, from, to, position, hold })
         }
         _ => commands::command(u, state, payload)?,
     };

@@ -26,6 +26,7 @@ fn calendars_match_their_golden_files() {
         window_count: 1,
         schedule_count: 1,
         schedules: vec!["report".into()],
+        end_is_ignored: true,
     };
     golden("Calendar", &calendar);
     golden("ListCalendarsRequest", &ListCalendarsRequest {});

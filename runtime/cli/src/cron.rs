@@ -6,7 +6,7 @@ pub(crate) mod syntax;
 
 use clap::{Args, Subcommand};
 use dtask_core::namespace;
-use dtask_core::spec::cron::{CronUnion, explain};
+use dtask_core::spec::cron::{CronUnion, check_weekday_numbers, explain};
 use dtask_core::spec::text::{format_time_in, parse_time};
 use dtask_core::spec::{DstFold, DstGap, zone};
 use dtask_core::time::Timestamp;
@@ -100,6 +100,7 @@ impl CronCommand {
             Self::Next(args) => args.run(to, out),
             Self::Explain { expr } => {
                 syntax::check(expr)?;
+                check_weekday_numbers(expr)?;
                 let explanation = explain(expr).map_err(dtask_core::spec::FieldError::from)?;
                 warn(pitfalls::of_cron(expr, zone::UTC));
                 let explained = ExplainOutput { cron_expr: expr, explanation };
@@ -117,6 +118,7 @@ impl NextArgs {
         let fold = self.dst_fold.as_deref().unwrap_or("auto");
         let fold: DstFold = parse_keyword("dst_fold", fold, &keywords::DST_FOLD)?;
         syntax::check(&self.expr)?;
+        check_weekday_numbers(&self.expr)?;
         let calendar = CronUnion::parse(&self.expr, &self.timezone, gap, fold)?;
         let after: Timestamp = match &self.after {
             Some(after) => parse_time("after", after, Some(&self.timezone))?,
@@ -164,6 +166,10 @@ impl NextArgs {
                 warn(["the calendars leave no further open fire time".to_owned()]);
                 break;
             };
+            if let Some(end) = fires.dates_end().filter(|end| fire.at >= end.from) {
+                warn([format!("further fire times are held, because {}", end.reason())]);
+                break;
+            }
             warn(fire.moved.map(|it| format!("{}: {}", show(fire.at), it.describe(show))));
             times.push(fire.at);
         }

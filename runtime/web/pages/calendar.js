@@ -59,6 +59,7 @@ export default {
     const { name, runs_out_after: last } = calendar;
     const dates = calendar.dates.map((it) => [it.date, weekday(it.date), it.name]);
     const windows = calendar.windows.map((it) => [when(it.from, at), when(it.until, at), it.name]);
+    const unenforced = calendar.end_is_ignored ? ' (not enforced until it is changed)' : '';
     const acts = html`<div class="acts">
       <a class="button" href="/calendars/${part(name)}/edit">Edit</a>
       <a class="button" href="/audit${query({ target: name })}">Changes</a>
@@ -68,7 +69,8 @@ export default {
       <dl class="facts summary">
         ${fact('Working days', plain(calendar.weekdays.join(', ')))}
         ${fact('Closed weekdays', closedWeekdays(calendar))}
-        ${fact('Dates run out', last ? `after ${last}` : 'never')} ${fact('Owner', plain(calendar.owner))}
+        ${fact('Dates run out', last ? `after ${last}${unenforced}` : 'never')}
+        ${fact('Owner', plain(calendar.owner))}
         ${fact('Changed', when(calendar.updated_at, at))} ${fact('Schedules', users(calendar))}
       </dl>
       ${section('Closed windows', ['From', 'Until'], windows)}

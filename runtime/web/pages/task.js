@@ -2,7 +2,7 @@
 import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { cancel, remove, restOfTask, retry, trigger } from '../acts.js';
 import { attempts, course, facts, live, log } from '../attempt.js';
-import { fireList, nextRun } from '../fires.js';
+import { fireList, isHeld, nextRun } from '../fires.js';
 import { hookCalls, hookLinks, hookSource } from '../hooks.js';
 import { labels, roleOf } from '../identity.js';
 import { head, runPath, taskLink, when, withTimes } from '../parts.js';
@@ -97,7 +97,8 @@ function waits(task, at) {
     return html`${shape(status, false)}
     ${wait ? 'Not due yet' : plain(status[0].toUpperCase() + status.slice(1))}.`;
   }
-  const [place, name] = REMEDIES[wait.code] ?? [];
+  const needsCalendar = wait.code === 'unknown_calendar' && task.calendars?.length;
+  const [place, name] = needsCalendar ? ['/calendars', 'calendars'] : (REMEDIES[wait.code] ?? []);
   const isPlanned = ['sleep', 'event', 'children'].includes(wait.code);
   return html`${shape(isPlanned ? 'waiting' : 'late', false)} Waiting since ${when(wait.since, at)}:
   ${withTimes(wait.message, at)}. ${place ? html`<a href=${place}>View ${name}</a>` : nothing}
@@ -115,7 +116,7 @@ function stands(task, at) {
         <button class="plain" @click=${() => at.act(restOfTask(task.id).note)}>
           ${task.paused.note ? 'Edit note' : 'Add note'}
         </button>`
-    : fails
+    : fails && !isHeld(task)
       ? html`${shape('failed', false)}
         ${fails === 1 ? 'The last run failed' : `Failed ${count(fails, 'time')} in a row`}${since}.`
       : waits(task, at);

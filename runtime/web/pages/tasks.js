@@ -3,7 +3,7 @@ import { html, nothing } from '../vendor/lit-html/lit-html.js';
 import { box, bulk } from '../bulk.js';
 import { isOn, options, SEARCH } from '../command.js';
 import { filterBar, SUGGESTIONS, withQuery, workFields } from '../filters.js';
-import { nextRun, openCalls } from '../fires.js';
+import { isHeld, nextRun, openCalls } from '../fires.js';
 import { queueLink } from '../identity.js';
 import {
   columns,
@@ -92,7 +92,9 @@ function schedule(task, at) {
         task.paused
           ? html`paused
             ${task.paused.note ? html`<span class="muted">· ${line(task.paused.note, 60)}</span>` : nothing}`
-          : when(nextRun(task, at), at)
+          : isHeld(task)
+            ? html`held since ${when(task.wait.since, at)}`
+            : when(nextRun(task, at), at)
       }
     </td>
     <td class="muted"><bdi>${line(task.type)}</bdi></td>

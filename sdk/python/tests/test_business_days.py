@@ -47,7 +47,8 @@ def test_fire_times_equal_those_of_numpy(dtask_scheduler, seed):
     weekdays = sorted(draw.sample(range(7), draw.randint(4, 7)))
     holidays = [str(DAYS[first + day]) for first in draw.sample(range(1400), 40) for day in range(draw.randint(1, 4))]
     dates = [{"date": day} for day in holidays]
-    dtask_scheduler.set_calendar(f"numpy-{seed}", {"weekdays": [WEEKDAYS[it] for it in weekdays], "dates": dates})
+    stored = {"weekdays": [WEEKDAYS[it] for it in weekdays], "dates": dates, "covers_until": "forever"}
+    dtask_scheduler.set_calendar(f"numpy-{seed}", stored)
     calendar = np.busdaycalendar([it in weekdays for it in range(7)], holidays)
     rules = [{"on_closed": it} for it in ("skip", "next", "previous")]
     rules += [{"business_day": draw.randint(1, 5)}, {"business_day": -draw.randint(1, 5)}]

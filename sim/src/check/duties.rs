@@ -44,6 +44,7 @@ enum Duty {
     Retire(InstanceId),
     Fire { task: Box<str>, fire_time: Timestamp },
     Replan { task: Box<str>, next: Timestamp },
+    Release { task: Box<str>, fire_time: Timestamp },
     Backfill { serial: u64, next: Timestamp },
     Alarm(Timestamp),
     RaiseLevel(u32),
@@ -199,7 +200,11 @@ impl Duties {
             };
             let overdue = turn.now.since(since);
             hold!(
-                if matches!(duty, Duty::Replan { .. }) { "L24" } else { "L16" },
+                match duty {
+                    Duty::Replan { .. } => "L24",
+                    Duty::Release { .. } => "L33",
+                    _ => "L16",
+                },
                 overdue <= limit,
                 "the leader is idle, but {duty:?} is due for {overdue:?}"
             );
@@ -267,6 +272,8 @@ impl Leadership {
         duties.extend(fires.map(|(id, fire_time)| Duty::Fire { task: id.into(), fire_time }));
         let outdated = ledger.outdated_plans(time.max(ledger.at()));
         duties.extend(outdated.map(|(id, next)| Duty::Replan { task: id.into(), next }));
+        let held = ledger.needless_holds(time.max(ledger.at()));
+        duties.extend(held.map(|(id, fire_time)| Duty::Release { task: id.into(), fire_time }));
         // A backfill waits while the history backlog is large (P9.5).
         if turn.state.outbox_bytes() < turn.backlog_limit / 2 {
             duties.extend(

@@ -54,7 +54,7 @@ impl World {
             WaitCode::Diverged => Probe::WaitsForCode,
             WaitCode::Children => Probe::WaitsForChildren,
             WaitCode::Compensating => Probe::WaitsForUndo,
-            // All simulated releases have the same time zone tables.
+            // The seeded bugs of S155 and L33 show that holds occur.
             WaitCode::UnknownCalendar => return,
         });
     }

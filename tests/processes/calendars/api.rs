@@ -70,7 +70,8 @@ fn invalid_calendars_are_refused_and_the_largest_is_accepted() -> Result<()> {
     let window =
         |n| json!({"from": format!("1990-01-01T00:00:00.{n:03}Z"), "until": until, "name": name});
     let windows: Value = (0..500).map(window).collect();
-    let stored = dev.put_calendar("bank", &json!({"dates": dates, "windows": windows}))?;
+    let largest = json!({"dates": dates, "windows": windows, "covers_until": "forever"});
+    let stored = dev.put_calendar("bank", &largest)?;
     assert_eq!((&stored["date_count"], &stored["window_count"]), (&json!(2_000), &json!(500)));
     // Python's `json.dumps` escapes every character that is not ASCII.
     let escaped = serde_json::to_string_pretty(&stored)?.replace('🎄', "\\ud83c\\udf84");
@@ -146,7 +147,9 @@ fn every_node_keeps_tokens_to_their_namespace_and_scope() -> Result<()> {
         let task = shop.submit(&format!("pay{id}"), "0 9 * * *", &json!({"type": "pay"}))?;
         assert_eq!(task["calendars"], json!(["bank"]));
         let fields = json!({"calendars": ["office"], "on_closed": "next"});
-        let resent = root.with("idempotency-key: once").submit("", "0 9 * * *", &fields)?;
+        let mut unnamed = schedule("", "0 9 * * *", &fields);
+        unnamed.as_object_mut().map(|it| it.remove("id"));
+        let resent = root.with("idempotency-key: once").ok("POST /v1/tasks", &unnamed)?;
         assert_eq!(resent["id"], "once", "a forwarded request equals a direct one");
         assert_eq!(root.ok("PATCH /v1/tasks/once", &fields)?["notify"], json!({}));
 

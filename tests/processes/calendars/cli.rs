@@ -149,7 +149,7 @@ fn exported_calendars_and_paused_schedules_apply_unchanged() -> Result<()> {
 #[test]
 fn every_preview_shows_what_the_calendars_do() -> Result<()> {
     let site = Site::start()?;
-    site.write("in/b.yaml", BANK)?;
+    site.write("in/b.yaml", &format!("{BANK}covers_until: forever\n"))?;
     site.run("apply -f in", 0)?;
     let (rule, start) = ("0_9_25_*_* --calendar bank", "2088-12-01T00:00:00Z");
     let next = |options: &str| {

@@ -32,7 +32,7 @@ fn apply_and_submit_name_the_closed_weekdays() -> Result<()> {
 #[test]
 fn list_that_ends_in_january_runs_out_with_its_last_date() -> Result<()> {
     let dev = Dev::start("2089-03-01T00:00:00Z")?;
-    for (last, end) in [("2090-01-01", "2090-01-01"), ("2090-02-01", "2090-12-31")] {
+    for (last, end) in [("2090-01-01", "2090-01-01"), ("2090-12-25", "2090-12-31")] {
         let dates = json!({"dates": [{"date": "2089-12-25"}, {"date": last}]});
         assert_eq!(dev.put_calendar("bank", &dates)?["runs_out_after"], end);
     }
@@ -48,7 +48,7 @@ fn apply_and_its_dry_run_name_each_next_run_that_moves() -> Result<()> {
     dev.submit("other", "0 9 15 * *", &json!({"on_closed": "previous"}))?;
     dev.advance("2089-03-30T15:00:00Z")?;
     for options in [&["--dry-run"][..], &[]] {
-        let notes = dev.apply("calendar: bank\ndates: [2089-03-31]", options)?;
+        let notes = dev.apply("calendar: bank\ndates: [03-31]", options)?;
         for id in ["month-end", "daily"] {
             let line = notes.lines().find(|it| it.contains(&format!("the next run of {id} moves")));
             ensure!(line.is_some_and(|it| it.contains("to 2089-04-01")), "{notes}");
@@ -124,7 +124,7 @@ fn dry_run_follows_what_the_schedule_has_really_run() -> Result<()> {
     }
     // The 9th closes too late for an earlier run, so there is none to repeat.
     dev.advance("2089-03-08T12:00:00Z")?;
-    dev.put_calendar("bank", &json!({"dates": [{"date": "2089-03-09"}]}))?;
+    dev.put_calendar("bank", &json!({"dates": [{"date": "03-09"}]}))?;
     let detach = ["task", "update", "late", "--reset", "calendars"];
     dev.cli(&[&detach[..], &["--dry-run"]].concat())?;
     dev.cli(&detach).map(drop)

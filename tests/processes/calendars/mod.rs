@@ -4,5 +4,6 @@ mod api;
 mod cli;
 mod edits;
 pub(crate) mod fixture;
+mod holds;
 mod operating;
 mod schedules;

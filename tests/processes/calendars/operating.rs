@@ -64,7 +64,7 @@ fn closed_and_moved_runs_are_explained_forecast_replayed_and_restored() -> Resul
     // Tomorrow is closed, so its fire times in this minute join today's.
     let soon = Timestamp::now() + SignedDuration::from_secs(10);
     let holiday = json!({"date": (soon + DAY).strftime("%F").to_string(), "name": "Founding Day"});
-    let bank = |dates: Value| json!({"calendar": "bank", "weekdays": ["mon-sun"], "dates": dates});
+    let bank = |dates: Value| json!({"calendar": "bank", "weekdays": ["mon-sun"], "dates": dates, "covers_until": "forever"});
     apply(&cluster, &bank(json!([holiday])))?;
     run(&cluster, "cluster backup old.dtask")?;
     let [from, until] = [soon - DAY, soon + DAY].map(|at| at.to_string());

@@ -15,7 +15,7 @@ const DAILY: &str = "0 9 * * *";
 const NONE: &Value = &Value::Null;
 
 fn good_friday() -> Value {
-    json!({"dates": [{"date": "2089-04-01", "name": "Good Friday"}]})
+    json!({"dates": [{"date": "2089-04-01", "name": "Good Friday"}], "covers_until": "2089-12-31"})
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn use_in_schedules(ui: &UiFixture) -> Result<()> {
     ui.shows("remove the calendars")?;
     ensure!(ui.task("deploy")?["calendars"] == json!(["bank"]));
 
-    put(ui, "outdated", &json!({"dates": [{"date": "2020-06-01"}]}))?;
+    put(ui, "outdated", &json!({"dates": [{"date": "2020-12-25"}]}))?;
     let task = json!({"id": "old", "type": "a", "cron_expr": "@yearly", "calendars": ["outdated"]});
     sample_data::post(&ui.cluster, "/v1/tasks", &task)?;
     ui.go("/")?;

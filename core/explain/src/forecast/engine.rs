@@ -144,7 +144,7 @@ impl<'a> Engine<'a> {
             }
         }
         match self.leader.blocked_schedules() {
-            0 => Ok(()),
+            0 => super::setup::check_holds(&self.state),
             schedules => Err(ForecastError::UnknownZone { schedules }),
         }
     }

@@ -12,6 +12,7 @@ use dtask_core::id::{InstanceId, Token};
 use dtask_core::leader::firing::{self, ScheduleEvaluator};
 use dtask_core::limits;
 use dtask_core::member::{self, FeatureLevels};
+use dtask_core::spec::calendars::FOREVER;
 use dtask_core::spec::{RecurrenceRule, Schedule};
 use dtask_core::state::{
     Command, LimitsPatch, MissedFires, RaiseLevel, Reschedule, SetCalendar, State,
@@ -43,8 +44,11 @@ pub(super) fn load(engine: &mut Engine<'_>, model: &Model) -> Result<(), Forecas
         }
     }
     for (name, stored) in &model.calendars {
-        let calendar = Some(stored.calendar.clone());
-        let change = SetCalendar { name: name.clone(), calendar, revision: None };
+        let mut calendar = stored.calendar.clone();
+        if stored.end_is_ignored {
+            calendar.covers_until = Some(FOREVER);
+        }
+        let change = SetCalendar { name: name.clone(), calendar: Some(calendar), revision: None };
         engine.mutate(name, Mutation::SetCalendar(Box::new(change)))?;
     }
     for queue in &model.queues {
@@ -81,7 +85,14 @@ fn add_earlier_moves(engine: &mut Engine<'_>) -> Result<(), ForecastError> {
         let fires = firing.calendar_fires(stored.recurrence, state)?.after(engine.now.wall);
         let (to, position) = (fires.peek()?, fires.position().clone());
         let revision = state.revision_of(target);
-        Some(Command::Reschedule(Reschedule { target, revision, from: stored.next, to, position }))
+        Some(Command::Reschedule(Reschedule {
+            target,
+            revision,
+            from: stored.next,
+            to,
+            position,
+            hold: None,
+        }))
     });
     let moves: Vec<_> = moves.collect();
     moves.into_iter().try_for_each(|command| engine.commit(&[command]))
@@ -98,6 +109,15 @@ fn check_calendars(state: &State) -> Result<(), ForecastError> {
     let detail = firing::unknown(recurrence, state).into();
     let why = Rejection::Invalid { field: "calendars".into(), detail };
     Err(ForecastError::Refused { subject: id.into(), why })
+}
+
+/// A schedule that is held would silently lack the runs that it has once its calendar is extended.
+pub(super) fn check_holds(state: &State) -> Result<(), ForecastError> {
+    let held = state.calendar_users(0).find_map(|it| Some((it.id, state.fire_hold(it.task)?)));
+    held.map_or(Ok(()), |(id, reason)| {
+        let why = Rejection::Invalid { field: "calendars".into(), detail: reason.into() };
+        Err(ForecastError::Refused { subject: id.into(), why })
+    })
 }
 
 fn configure(engine: &mut Engine<'_>, queue: &ModelQueue) -> Result<(), ForecastError> {

@@ -51,7 +51,10 @@ pub(super) fn recompute(
             firing.fire_backfill(&backfill, state).map(Command::Fire)
         } else if state.stored_fire(task)?.next != fire_time {
             return None;
-        } else if let Some(correction) = firing.correct(task, state, at) {
+        } else if let Some(correction) = firing.correct(task, state, at)
+            // The leader may have planned the entry before a raise of the level was applied.
+            && correction.level() <= entry.level().max(dtask_core::member::LEVEL_FLOOR)
+        {
             Some(correction)
         } else if let Some(due) = due.iter().find(|it| it.task == task) {
             // The leader may have planned the command before a resume of the cluster was applied.

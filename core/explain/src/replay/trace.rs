@@ -107,7 +107,7 @@ fn describe(command: &Command<'_>, state: &State) -> TraceEvent {
                 .number("windows", new.windows().len() as u64),
             None => event("delete_calendar").calendar(&it.name),
         },
-        Command::Reschedule(it) => event("reschedule")
+        Command::Reschedule(it) => event(if it.hold.is_some() { "hold" } else { "reschedule" })
             .of(it.target, state)
             .time("fire_time", Some(it.from))
             .time("next", Some(it.to)),

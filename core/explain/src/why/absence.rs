@@ -99,8 +99,8 @@ pub(super) async fn explain<S: Source>(
     let minute = nearby.minute();
     if let Some(all) = calendars::read(reader, task.recurrence.as_ref()).await? {
         let is_overdue = task.next_run_at.is_some_and(|next| next < minute.end);
-        let missing = calendars::missing(question, &all).filter(|_| is_overdue);
-        if let Some(why) = missing.or_else(|| calendars::planned_move(question, &all, &minute)) {
+        let obstacle = calendars::obstacle(question, &all).filter(|_| is_overdue);
+        if let Some(why) = obstacle.or_else(|| calendars::planned_move(question, &all, &minute)) {
             return Ok(no_run(Finding::Calendar, &why));
         }
     }

@@ -294,13 +294,20 @@ pub(super) async fn last_change<S: Source>(
     Ok(last.1)
 }
 
-/// Why an unfinished schedule cannot fire, if one of its calendars is missing.
-pub(super) fn missing(question: &Question<'_>, calendars: &Calendars) -> Option<String> {
-    let recurrence = question.task.recurrence.as_ref();
-    let rule =
-        recurrence?.details.calendar.as_ref().filter(|_| question.task.finished_at.is_none());
-    let name = question.local(rule?.missing(calendars)?);
-    Some(format!("the schedule cannot fire until you create calendar {name}, which does not exist"))
+/// Why the schedule cannot fire, if one of its calendars is missing or has run out.
+pub(super) fn obstacle(question: &Question<'_>, calendars: &Calendars) -> Option<String> {
+    let task = question.task;
+    let recurrence = task.recurrence.as_ref().filter(|_| task.finished_at.is_none())?;
+    if let Some(name) = recurrence.details.calendar.as_ref()?.missing(calendars) {
+        let name = question.local(name);
+        return Some(format!(
+            "the schedule cannot fire until you create calendar {name}, which does not exist"
+        ));
+    }
+    let (due, end) = task.next_run_at.zip(fires_of(recurrence, calendars)?.dates_end())?;
+    let held =
+        || format!("the schedule is held at {}, because {}", question.zoned(due), end.reason());
+    end.holds(due, question.now).then(held)
 }
 
 /// What follows the answer about the latest run, if calendars keep the next one from starting.
@@ -311,7 +318,7 @@ pub(super) async fn outlook<S: Source>(reader: &Reader<'_, S>) -> Result<String,
         let next = question.task.next_run_at.filter(|_| question.task.runs_count == 0)?;
         Some(format!("it is closed by {}", fires_of(recurrence?, &calendars)?.closure(next)?))
     };
-    Ok(missing(question, &calendars)
+    Ok(obstacle(question, &calendars)
         .or_else(closed)
         .map(|it| format!("; {it}"))
         .unwrap_or_default())

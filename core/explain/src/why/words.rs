@@ -102,6 +102,6 @@ pub(super) const fn cause(code: WaitCode) -> &'static str {
         WaitCode::Diverged => "code that matches its journal",
         WaitCode::Children => "its children",
         WaitCode::Compensating => "its compensations",
-        WaitCode::UnknownCalendar => "a missing calendar, or a leader that knows its time zone",
+        WaitCode::UnknownCalendar => "a calendar's dates, or a leader that knows its time zone",
     }
 }

@@ -1,13 +1,17 @@
 //! Plans the fire times of schedules that name calendars (P20). `spec::calendars` computes them.
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::ToString as _;
+use core::ops::Range;
 
 use crate::api::Rejection;
 use crate::id::RecordRef;
 use crate::leader::firing::{ScheduleEvaluator, unknown};
 use crate::limits;
-use crate::spec::calendars::{self, CalendarFires, Position};
+use crate::member::LEVEL_5;
+use crate::seeded_bugs::Bug;
+use crate::spec::calendars::{self, CalendarFires, DatesEnd, Position};
 use crate::spec::{ReasonCode, Recurrence};
 use crate::state::{CalendarStep, DueSchedule, Fire, Reschedule, ResumePoint, SkippedFires, State};
 use crate::time::Timestamp;
@@ -45,18 +49,76 @@ impl ScheduleEvaluator {
     }
 
     /// The command that moves a schedule's planned times to where its calendars now put them
-    /// (P20.4). `None` if they are there already, or cannot be computed.
+    /// (P20.4), or that updates or releases its hold (P20.6). `None` if nothing changes, or if the
+    /// times cannot be computed.
     pub fn replan(&mut self, task: RecordRef, state: &State, at: Timestamp) -> Option<Reschedule> {
         let (from, stored) = (state.due_time(task, Timestamp::MAX)?, state.position(task)?);
         let fires = self.stored_fires(task, state)?.replan(at, None);
         let (to, position) = (fires.peek()?, fires.position().clone());
+        let (has_moved, held) = (to != from || position != *stored, state.fire_hold(task));
+        // A time that moves is released, and is verified like any other when it is due.
+        let hold = held.filter(|_| !has_moved).and_then(|held| match fires.dates_end() {
+            Some(end) if end.holds(to, at) => Some(end.hold(to).into()),
+            _ => Bug::ExtendedCalendarKeepsHold.is_on().then(|| Box::from(held)),
+        });
         let revision = state.revision_of(task);
-        (to != from || position != *stored).then_some(Reschedule {
+        (has_moved || hold.as_deref() != held).then_some(Reschedule {
             target: task,
             revision,
             from,
             to,
             position,
+            hold,
+        })
+    }
+
+    /// Where the dates of a schedule's calendars end. `None` below level 5, which holds nothing.
+    pub(in crate::leader) fn dates_end(
+        &mut self,
+        recurrence: &Recurrence,
+        state: &State,
+    ) -> Option<DatesEnd> {
+        recurrence.details.calendar.as_ref().filter(|_| state.level() >= LEVEL_5)?;
+        let end = |rule: &_| CalendarFires::new(recurrence, rule, state.calendars())?.dates_end();
+        self.with_parsed(&recurrence.rule, end).flatten()
+    }
+
+    /// The command that holds a due fire time, if the calendars' dates end too early to decide it
+    /// (P20.6). Upholds S155.
+    pub(in crate::leader) fn hold(
+        &mut self,
+        task: RecordRef,
+        state: &State,
+        at: Timestamp,
+    ) -> Option<Reschedule> {
+        let (due, end) =
+            (state.due_time(task, at)?, self.dates_end(state.recurrence(task)?, state)?);
+        let position = state.position(task)?.clone();
+        (end.holds(due, at) && !Bug::EndedCalendarHoldsNothing.is_on()).then(|| Reschedule {
+            target: task,
+            revision: state.revision_of(task),
+            from: due,
+            to: due,
+            position,
+            hold: Some(end.hold(due).into()),
+        })
+    }
+
+    /// Fails if a backfill's range has a fire time that the calendars cannot decide.
+    pub(in crate::leader) fn check_backfill_is_covered(
+        &mut self,
+        recurrence: &Recurrence,
+        state: &State,
+        range: Range<Timestamp>,
+    ) -> Result<(), Rejection> {
+        let Some(end) = self.dates_end(recurrence, state) else { return Ok(()) };
+        let before = range.start.max(end.from).plus_micros(-1);
+        let fires = self.calendar_fires(recurrence, state);
+        let first = fires.and_then(|it| it.after(before).next_open(range.end.plus_micros(-1)));
+        first.map_or(Ok(()), |fire| {
+            let detail =
+                format!("cannot tell whether {} is open, because {}", fire.at, end.reason());
+            Err(Rejection::Invalid { field: "to".into(), detail: detail.into() })
         })
     }
 

@@ -16,8 +16,10 @@
 //! | `start_with_calendars` | a schedule is created, edited or reactivated |
 //! | `edit_with_calendars` | an edit changes the fire times of a schedule |
 //! | `replan` | a calendar has changed, a fire time is due, or a term has begun |
-//! | `fire_with_calendars` | a fire time is due, and `replan` has not moved it |
+//! | `hold` | a fire time is due, and `replan` has not moved it |
+//! | `fire_with_calendars` | a fire time is due, and is neither moved nor held |
 //! | `skip_missed_with_calendars` | a schedule skips the fire times that it missed |
+//! | `check_backfill_is_covered` | a client starts a backfill |
 //! | `backfill_origin` | a backfill creates a run |
 //!
 //! `leader/firing.rs` paces the passes that call `replan`, and `leader/troubles/calendars.rs`
@@ -29,6 +31,7 @@
 //! - A stored fire time is only a plan. It is verified when it is due, so a pass that an election
 //!   interrupts cannot cause a run at a closed time (P20.2, P20.4).
 //! - A schedule whose calendar is missing waits. It never fires without that calendar (P20.1).
+//! - A fire time after the end of a calendar's dates is held, and `replan` releases it (P20.6).
 //!
 //! # Example
 //!

@@ -192,7 +192,8 @@ fn reschedule_is_refused_at_level_1() {
     let start = Start::Recurring { recurrence, next: Some(from), position: Default::default() };
     rig.apply(&Command::Create(Create { start, ..create("daily", None) }));
     let target = rig.state.find("daily").expect("it was just created");
-    let moved = Reschedule { target, revision: 1, from, to, position: Default::default() };
+    let moved =
+        Reschedule { target, revision: 1, from, to, position: Default::default(), hold: None };
     assert_eq!(rig.apply(&Command::Reschedule(moved)), Applied::Refused(Refusal::Malformed));
 }
 
@@ -212,6 +213,7 @@ fn stale_reschedule_is_refused() {
             revision,
             from: hour(from),
             to: hour(to),
+            hold: None,
             position: Default::default(),
         };
         assert_eq!(cluster.rig.apply(&Command::Reschedule(moved.clone())), answer, "{moved:?}");

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::group::{TroubleGroup, TroubleText};
 use crate::api::{Trouble, TroubleCause, TroubleKind};
 use crate::leader::firing::missing_calendar_advice;
-use crate::spec::ExcludedDate;
+use crate::member::LEVEL_5;
 use crate::spec::calendars::{CalendarFires, OnClosed};
 use crate::spec::schedule::ParsedRule;
 use crate::state::{State, StoredFire};
@@ -24,11 +24,12 @@ const EVALUATED_MAX: usize = 32;
 
 pub(super) fn troubles(now: Timestamp, state: &State) -> Vec<Trouble> {
     let mut groups: BTreeMap<&str, TroubleGroup> = BTreeMap::new();
-    let runs_out = |name: &str| Some(state.calendars().get(name)?.calendar.runs_out_after());
     for user in state.calendar_users(0).take(USERS_MAX) {
         let ends_at = state.recurrence(user.task).and_then(|it| it.details.ends_at);
+        // A late fire time can be held although the schedule ends in time.
+        let ends_at = ends_at.filter(|_| state.fire_hold(user.task).is_none());
         for name in &user.rule.names {
-            let since = match runs_out(name).map(|last| last.and_then(end_of)) {
+            let since = match state.calendars().get(name).map(|it| it.calendar.runs_out_at()) {
                 None => Some(now),
                 Some(end) => end
                     .filter(|end| ends_at.is_none_or(|ends_at| ends_at > *end))
@@ -40,17 +41,7 @@ pub(super) fn troubles(now: Timestamp, state: &State) -> Vec<Trouble> {
         }
     }
     let reported = groups.into_iter().filter_map(|(name, group)| {
-        let text = || match runs_out(name).flatten() {
-            Some(last) => {
-                let tense = if end_of(last) > Some(now) { "end" } else { "ended" };
-                TroubleText::new(
-                    format!("the dates of calendar {name} {tense} on {last}; later holidays count as open"),
-                    "add the following year's dates, or set the calendar's covers_until to a later \
-                     date or to forever",
-                )
-            }
-            None => TroubleText::new(format!("schedules cannot fire without calendar {name}"), missing_calendar_advice(name)),
-        };
+        let text = || describe(name, now, state);
         group.into_trouble(TroubleKind::Calendar, |_| text(), |_| text())
     });
     reported.chain(run_ahead(now, state)).collect()
@@ -86,9 +77,22 @@ fn run_ahead(now: Timestamp, state: &State) -> Option<Trouble> {
     Some(Trouble { cause: Some(TroubleCause::MovedAhead), ..trouble })
 }
 
-/// The end of a day in UTC.
-fn end_of(ExcludedDate { year, month, day }: ExcludedDate) -> Option<Timestamp> {
-    let date = jiff::civil::Date::new(year as i16, month as i8, day as i8).ok()?;
-    let start = jiff::tz::Offset::UTC.to_timestamp(date.into()).ok()?;
-    Some(Timestamp::from_micros(start.as_microsecond() + DAY_MICROS))
+/// Describes a calendar that is missing or whose dates run out.
+fn describe(name: &str, now: Timestamp, state: &State) -> TroubleText {
+    let stored = state.calendars().get(name);
+    let Some((stored, last)) = stored.and_then(|it| Some((it, it.calendar.runs_out_after()?)))
+    else {
+        let summary = format!("schedules cannot fire without calendar {name}");
+        return TroubleText::new(summary, missing_calendar_advice(name));
+    };
+    let tense = if stored.calendar.runs_out_at() > Some(now) { "end" } else { "ended" };
+    let effect = match stored.end_is_ignored || state.level() < LEVEL_5 {
+        true => "later holidays count as open",
+        false => "later fire times are held",
+    };
+    TroubleText::new(
+        format!("the dates of calendar {name} {tense} on {last}; {effect}"),
+        "add the following year's dates, or set the calendar's covers_until to a later date or to \
+         forever",
+    )
 }

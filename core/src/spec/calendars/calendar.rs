@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use jiff::civil::Date;
 
+use super::day::{Day, TimeOfDay};
 use crate::cursor::{Cursor, DecodeError, Put};
 use crate::limits;
 use crate::spec::excluded_date::ExcludedDate;
@@ -27,6 +28,9 @@ pub struct StoredCalendar {
     /// Starts at 1, and grows with each change.
     pub revision: u32,
     pub updated_at: Timestamp,
+    /// The calendar holds no schedule, because it has no `covers_until` and its dates had run out
+    /// when the cluster reached level 5. Any change clears this. Level 5.
+    pub end_is_ignored: bool,
 }
 
 /// A validated calendar. Its dates have no time zone: each schedule reads them in its own.
@@ -106,6 +110,12 @@ impl Calendar {
         self.covers_until.or(end).filter(|day| *day != FOREVER)
     }
 
+    /// The end in UTC of the day [`Self::runs_out_after`].
+    pub fn runs_out_at(&self) -> Option<Timestamp> {
+        let next = Day::of(self.runs_out_after()?)? + 1;
+        Some(Timestamp::from_seconds(next.local_seconds(TimeOfDay::MIDNIGHT)))
+    }
+
     /// An upper bound on the size of the encoding.
     pub fn bytes(&self) -> usize {
         let dates = self.dates.iter().map(|it| it.name.len());
@@ -177,15 +187,28 @@ impl Calendar {
 }
 
 impl StoredCalendar {
+    /// The day after which the calendar holds its schedules, if it ever does.
+    pub fn holds_after(&self) -> Option<ExcludedDate> {
+        self.calendar.runs_out_after().filter(|_| !self.end_is_ignored)
+    }
+
     pub(crate) fn put(&self, out: &mut Vec<u8>, name: &str) {
         out.put_text(name);
         out.put_u32(self.revision);
         out.put_time(self.updated_at);
         self.calendar.put(out);
+        if self.end_is_ignored {
+            out.put_flag(true);
+        }
     }
 
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<(Box<str>, Self), DecodeError> {
         let (name, revision, updated_at) = (from.text()?.into(), from.u32()?, from.time()?);
-        Ok((name, Self { calendar: Calendar::read(from)?, revision, updated_at }))
+        let calendar = Calendar::read(from)?;
+        let end_is_ignored = match from.trailing(Cursor::flag)? {
+            Some(false) => return Err(DecodeError::Trailing),
+            flag => flag.is_some(),
+        };
+        Ok((name, Self { calendar, revision, updated_at, end_is_ignored }))
     }
 }

@@ -6,6 +6,8 @@ use core::ops::{Add, Sub};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::Offset;
 
+use crate::spec::ExcludedDate;
+
 pub(super) const DAY_SECONDS: i64 = 86_400;
 
 /// A local date, counted in days from 1970-01-01.
@@ -26,6 +28,12 @@ pub(super) struct NominalDay(pub(super) Day);
 pub(super) struct TimeOfDay(pub(super) u32);
 
 impl Day {
+    /// `None` if the date does not exist.
+    pub(super) fn of(ExcludedDate { year, month, day }: ExcludedDate) -> Option<Self> {
+        let date = Date::new(year as i16, month as i8, day as i8).ok()?;
+        Some(Self(date.duration_since(Date::constant(1970, 1, 1)).as_secs() / DAY_SECONDS))
+    }
+
     pub(super) fn date(self) -> Date {
         self.at(TimeOfDay::MIDNIGHT).date()
     }

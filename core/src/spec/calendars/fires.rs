@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::calendar::Calendars;
 use super::day::{Day, TimeOfDay};
+use super::end::DatesEnd;
 use super::lanes::{self, LateRun};
 use super::moves::Move;
 use super::occurrences::Occurrences;
@@ -148,6 +149,11 @@ impl CalendarFires {
     /// Why `at` is closed, if it is.
     pub fn closure(&self, at: Timestamp) -> Option<Closure> {
         self.days.closure(at)
+    }
+
+    /// Where the calendars' dates end. The iterator continues past it, as if no holiday followed.
+    pub fn dates_end(&self) -> Option<DatesEnd> {
+        self.days.dates_end()
     }
 
     /// Each lane's next occurrence, if its original time is not after `now`. An edit could drop it.

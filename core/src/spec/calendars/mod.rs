@@ -59,6 +59,7 @@
 //! | `lanes` | The rules by which occurrences are consumed, replanned and reopened |
 //! | `fires` | [`CalendarFires`], the iterator that merges the lanes |
 //! | `decide`, `edit` | The misfire policy, and edits of a schedule whose runs have moved |
+//! | `end` | The end of a calendar's dates, after which schedules are held |
 //!
 //! `docs/internals/decisions/0073-calendars.md` has the reasons for this design. The tests are in
 //! `core/tests/integration/calendar_fires.rs` and `leader/requests/tests/calendars.rs`, and the
@@ -69,6 +70,7 @@ mod day;
 mod decide;
 mod draft;
 mod edit;
+mod end;
 mod fires;
 mod lanes;
 mod moves;
@@ -82,6 +84,7 @@ pub use self::calendar::{Calendar, Calendars, ClosedDate, ClosedWindow, FOREVER,
 pub use self::decide::{CalendarDecision, decide};
 pub use self::draft::{CalendarDraft, DateDraft, WEEKDAYS};
 pub use self::edit::ScheduleEdit;
+pub use self::end::{DatesEnd, stops_early};
 pub use self::fires::{CalendarFire, CalendarFires};
 pub use self::moves::Move;
 pub use self::open_days::Closure;

@@ -13,6 +13,7 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 use super::calendar::{Calendars, StoredCalendar};
 use super::day::{DAY_SECONDS, Day, NominalDay, TimeOfDay, saturating_timestamp};
+use super::end::DatesEnd;
 use super::rule::{CalendarRule, OnClosed};
 use crate::limits::MOVE_DAYS_MAX;
 use crate::namespace;
@@ -97,6 +98,19 @@ impl OpenDays {
             };
             Some(Closure { calendar: calendar.clone(), name, until })
         })
+    }
+
+    /// The earliest end among the calendars that hold their schedules.
+    pub(super) fn dates_end(&self) -> Option<DatesEnd> {
+        let ends = self.calendars.iter().filter_map(|(name, it)| Some((it.holds_after()?, name)));
+        let (last_day, calendar) = ends.min()?;
+        let mut first = Day::of(last_day)? + 1;
+        // Counting business days from the end of a month needs all of that month.
+        if self.business_day.is_some_and(|number| number < 0) {
+            first = first - i64::from(first.date().day() - 1);
+        }
+        let from = self.instant(first, TimeOfDay::MIDNIGHT);
+        Some(DatesEnd { calendar: calendar.clone(), last_day, from })
     }
 
     /// The instant at which the clocks show `time` on `day`, or the end of the gap that skips it.

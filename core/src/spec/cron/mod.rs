@@ -11,6 +11,7 @@ mod explain;
 mod expression;
 mod field;
 mod foreign;
+mod quartz;
 mod union;
 
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
@@ -20,6 +21,7 @@ pub use error::CronError;
 pub use explain::explain;
 pub use expression::CronExpression;
 pub use field::CronFieldKind;
+pub use quartz::check_weekday_numbers;
 pub use union::{CronUnion, EXCLUDED_MAX, check, count, end_of_excluded};
 
 use super::error::FieldError;

@@ -150,6 +150,13 @@ impl State {
             .is_some_and(|it| it.needs_phase() && it.rule == recurrence.rule);
         let skipped = self.due_fire_time(slot).filter(|_| new_rule).map(|_| update.skipped);
         if new_rule {
+            // Upholds S156: the backfill's remaining fire times belong to the old rule.
+            if stored.backfill.is_some()
+                && self.rules().refuses_edit_during_backfill()
+                && !Bug::EditEndsBackfill.is_on()
+            {
+                return Err(Refusal::Backfilling);
+            }
             self.check_next_fire(slot, next)?;
             calendars::check_calendars(self, recurrence)?;
         }

@@ -154,7 +154,7 @@ impl State {
                 schedules::fire_backfill(self, fire, changes)
             }
             Command::Fire(fire) => schedules::fire(self, fire, changes),
-            Command::Reschedule(reschedule) => schedules::reschedule(self, reschedule),
+            Command::Reschedule(reschedule) => schedules::reschedule(self, reschedule, changes),
             Command::Backfill(backfill) => schedules::backfill(self, backfill, changes),
             Command::Cancel { target, key } => self.cancel_once(*target, *key, changes),
             Command::Claim { request, content } => self.claim(request, *content),

@@ -8,6 +8,7 @@
 //! - Each calendar, by its qualified name, with a revision (`cluster.calendars`).
 //! - Each schedule's position, in its row (`state/rows/schedules.rs`). It says which occurrences
 //!   are consumed, and is empty unless the calendars can move fire times.
+//! - The reason for which a schedule is held after the end of a calendar's dates, also in its row.
 //!
 //! `SetCalendar` and the calendar part of `Fire` are in `state/command/calendars.rs`. A restore
 //! handles calendars in `state/restore/calendars.rs`.
@@ -19,9 +20,11 @@
 //! | `set_calendar` | `SetCalendar` is applied |
 //! | `calendar_difference` | the audit entry of that command is written |
 //! | `check_calendars` | a schedule is created, edited or reactivated |
+//! | `ignore_passed_ends` | the cluster reaches feature level 5 |
 //! | `set_position` | a schedule fires, or is rescheduled, edited, resumed or reactivated |
 //!
-//! The public queries are `State::calendars`, `position`, `calendar_users` and `calendar_uses`.
+//! The public queries are `State::calendars`, `position`, `fire_hold`, `calendar_users` and
+//! `calendar_uses`.
 //!
 //! # Invariants
 //!
@@ -47,4 +50,6 @@ mod read;
 mod store;
 
 pub use self::read::{CalendarUse, CalendarUser};
-pub(super) use self::store::{calendar_difference, check_calendars, set_calendar, set_position};
+pub(super) use self::store::{
+    calendar_difference, check_calendars, ignore_passed_ends, set_calendar, set_position,
+};

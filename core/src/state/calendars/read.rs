@@ -38,6 +38,12 @@ impl State {
         Some(&self.records.series(task.slot)?.position)
     }
 
+    /// Why the schedule's next fire time waits for a calendar to be extended, if it does.
+    pub fn fire_hold(&self, task: RecordRef) -> Option<&str> {
+        self.record(task)?;
+        self.records.series(task.slot)?.hold.as_deref()
+    }
+
     /// The unfinished schedules that name calendars, in the order of their slots from `from` on.
     pub fn calendar_users(&self, from: u32) -> impl Iterator<Item = CalendarUser<'_>> {
         self.records.schedules().with_calendars().range(Slot(from)..).filter_map(|&slot| {

@@ -35,7 +35,8 @@ pub(in crate::state) fn set_calendar(
     if let Some(calendar) = calendar {
         check_calendar_limits(state, name, calendar)?;
         let (calendar, revision) = (calendar.clone(), current.saturating_add(1));
-        let stored = StoredCalendar { calendar, revision, updated_at: state.meta.at };
+        let stored =
+            StoredCalendar { calendar, revision, updated_at: state.meta.at, end_is_ignored: false };
         state.cluster.calendars.insert(name.clone(), Arc::new(stored));
     } else if state.calendar_users(0).any(|user| user.rule.names.contains(name)) {
         return Err(Refusal::CalendarInUse);
@@ -44,6 +45,21 @@ pub(in crate::state) fn set_calendar(
     }
     changes.calendars_changed = true;
     Ok(Applied::Done)
+}
+
+/// Exempts from holds the calendars whose inferred end has passed (P20.6). Their schedules have been
+/// running since then, and nobody has stated that the dates end, so an upgrade must not stop them.
+pub(in crate::state) fn ignore_passed_ends(state: &mut State) {
+    let has_passed = |it: &Calendar| {
+        it.covers_until.is_none() && it.runs_out_at().is_some_and(|end| end <= state.meta.at)
+    };
+    let passed = state.cluster.calendars.iter().filter(|(_, it)| has_passed(&it.calendar));
+    let passed: Vec<_> =
+        passed.map(|(name, it)| (name.clone(), StoredCalendar::clone(it))).collect();
+    for (name, stored) in passed {
+        let stored = StoredCalendar { end_is_ignored: true, ..stored };
+        state.cluster.calendars.insert(name, Arc::new(stored));
+    }
 }
 
 /// A namespace may use a tenth of each limit.

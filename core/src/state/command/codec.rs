@@ -30,7 +30,13 @@ pub fn put_command(out: &mut Vec<u8>, command: &Command<'_>) {
         Command::Close(close) => put_close(out, close),
         Command::Fire(fire) => put_fire(out, fire),
         Command::Reschedule(reschedule) => {
-            out.put_u8(command::RESCHEDULE);
+            match &reschedule.hold {
+                None => out.put_u8(command::RESCHEDULE),
+                Some(reason) => {
+                    out.put_u8(command::HOLD);
+                    out.put_text(reason);
+                }
+            }
             put_record(out, reschedule.target);
             out.put_u32(reschedule.revision);
             out.put_time(reschedule.from);

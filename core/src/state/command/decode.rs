@@ -113,7 +113,8 @@ pub fn read_command(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
         command::TROUBLE => Command::Trouble(Box::new(TroubleNotice::read(&mut from)?)),
         command::ERASE => Command::Erase { id: from.text()?, serial: Serial(from.u64()?) },
         command::OBSERVE => Command::Observe(Box::new(WaitEntry::read(&mut from)?)),
-        command::RESCHEDULE => Command::Reschedule(super::Reschedule {
+        tag @ (command::RESCHEDULE | command::HOLD) => Command::Reschedule(super::Reschedule {
+            hold: (tag == command::HOLD).then(|| from.text().map(Box::from)).transpose()?,
             target: read_record(&mut from)?,
             revision: from.u32()?,
             from: from.time()?,

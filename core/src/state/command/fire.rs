@@ -49,7 +49,8 @@ impl Fire<'_> {
     }
 }
 
-/// Moves a schedule's next fire time without creating a run or changing its revision.
+/// Moves, holds or releases a schedule's next fire time, without creating a run or changing its
+/// revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reschedule {
     pub target: RecordRef,
@@ -61,4 +62,7 @@ pub struct Reschedule {
     pub to: Timestamp,
     /// The position at `to`. Level 3, unless it is empty.
     pub position: Position,
+    /// Holds the fire time with this reason, until a command without one releases it (P20.6). The
+    /// fire time must be due, and must not move. Level 5.
+    pub hold: Option<Box<str>>,
 }

@@ -259,13 +259,9 @@ fn command(m: &CommandParts, profile: u16) -> Command<'_> {
         18 if m.small[0].is_multiple_of(8) => Command::SkipAhead,
         18 if m.small[0] % 8 == 1 => {
             let (from, to) = (skipped.due, later.unwrap_or_default());
-            Command::Reschedule(super::Reschedule {
-                target,
-                revision: m.small[0],
-                from,
-                to,
-                position: Default::default(),
-            })
+            let (revision, position) = (m.small[0], Default::default());
+            let hold = m.flag.then(|| "held".into());
+            Command::Reschedule(super::Reschedule { target, revision, from, to, position, hold })
         }
         18 if m.small[0] % 8 == 2 => {
             let (node, last_active_at) = (NodeId(m.numbers[0]), time);

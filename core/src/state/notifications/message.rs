@@ -24,9 +24,28 @@ const LABEL_CHARS_MAX: usize = 40;
 pub(super) struct Notice {
     pub(super) event: NotifyEvent,
     pub(super) url: Box<str>,
-    pub(super) run: RunView,
+    pub(super) subject: Subject,
     /// Makes the id of the notification task unique.
     pub(super) serial: Serial,
+}
+
+/// What a notice is about.
+pub(super) enum Subject {
+    Run(RunView),
+    /// A fire time that has no run yet. The leader has worded the reason. Level 5.
+    Held {
+        fire_time: Timestamp,
+        reason: Box<str>,
+    },
+}
+
+impl Subject {
+    pub(super) const fn run(&self) -> Option<&RunView> {
+        match self {
+            Self::Run(run) => Some(run),
+            Self::Held { .. } => None,
+        }
+    }
 }
 
 /// The details that feature level 2 adds to a notification about a run.
@@ -42,11 +61,18 @@ pub(super) struct MessageContext<'a> {
 
 /// A notification about a run. `context` is `None` at feature level 1.
 pub(super) fn run(notice: &Notice, task: &str, context: Option<MessageContext<'_>>) -> String {
-    let Notice { event, url, run: RunView { run, scheduled_for, reason, .. }, .. } = notice;
+    let Notice { event, url, subject, .. } = notice;
+    let (run, run_path, scheduled_for, reason) = match subject {
+        Subject::Run(RunView { run, scheduled_for, reason, .. }) => {
+            (format!("{run}"), format!("/runs/{run}"), scheduled_for, reason)
+        }
+        Subject::Held { fire_time, reason } => ("null".into(), String::new(), fire_time, reason),
+    };
     let escapes_markdown = context.as_ref().is_some_and(|it| it.labels.is_some());
     let [name, cause] = [task, &**reason]
         .map(|text| if escapes_markdown { chat::inline(text) } else { text.into() });
     let mut text = match event {
+        _ if subject.run().is_none() => format!("{name}: {cause}"),
         NotifyEvent::Failure => format!("{name}: run {run} failed: {cause}"),
         NotifyEvent::Recovered => format!("{name}: run {run} succeeded, after a failure"),
         NotifyEvent::Late => {
@@ -72,7 +98,7 @@ pub(super) fn run(notice: &Notice, task: &str, context: Option<MessageContext<'_
         return request(url, event.name(), &fields, &text);
     };
     // The slash of a namespace is the only character of an id that a path segment cannot hold.
-    let link = link(ui_url, &format!("/tasks/{}/runs/{run}", task.replace('/', "%2F")));
+    let link = link(ui_url, &format!("/tasks/{}{run_path}", task.replace('/', "%2F")));
     let log = last_lines(output);
     fields += &format!(r#","log":{}"#, JsonString(&log));
     for (field, value) in ["name", "type", "queue"].into_iter().zip(labels.into_iter().flatten()) {

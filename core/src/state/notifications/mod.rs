@@ -15,6 +15,7 @@
 //! | A run's alarm is set | `has_default_late`, `default_late_after` | |
 //! | A run's alarm is due | `notify` | `late` |
 //! | A schedule fires | `classify_skip`, `notify_of_skip` | `missed`, `overlap` |
+//! | A calendar holds a fire time | `notify_of_hold` | `late` |
 //! | The leader reports a fault | `set_fault` | `node_fault`, `node_recovered` |
 //! | The leader reports a trouble | `set_trouble` | `trouble_began`, `trouble_ended` |
 //! | A log entry is applied | `close_notify_window` | `suppressed` |
@@ -58,4 +59,4 @@ pub(super) use self::defaults::{
 };
 pub(super) use self::follow_ups::inherit_notify;
 pub(super) use self::notify::{notify, run_finished};
-pub(super) use self::skips::{classify_skip, notify_of_skip};
+pub(super) use self::skips::{classify_skip, notify_of_hold, notify_of_skip};

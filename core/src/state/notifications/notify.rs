@@ -7,7 +7,7 @@ use alloc::string::String;
 
 use super::defaults::{admit_default, defaults_for};
 use super::follow_ups::{added_default_url, notifies_for_root};
-use super::message::{self, Notice};
+use super::message::{self, Notice, Subject};
 use super::task::work;
 use crate::id::{RecordRef, Slot};
 use crate::invariant::Assume;
@@ -54,7 +54,7 @@ pub(in crate::state) fn notify(
         let Some(run) = state.run_view(slot).filter(|run| run.cause != RunCause::Backfill) else {
             return;
         };
-        let notice = Notice { event, url, run, serial: named.serial };
+        let notice = Notice { event, url, subject: Subject::Run(run), serial: named.serial };
         post_notice(state, named, &notice, is_default, changes);
     }
 }
@@ -87,7 +87,7 @@ pub(super) fn post_notice(
     let Some((own, task)) = found.assume("the source of a notice exists") else { return false };
     let context = state.rules().adds_notice_context().then(|| message::MessageContext {
         ui_url: state.settings().map_or("", |row| &row.values.ui_url),
-        output: notice.run.token.map_or(&[], |token| state.tail_of(token)),
+        output: notice.subject.run().and_then(|run| run.token).map_or(&[], |it| state.tail_of(it)),
         labels: state.rules().labels_notices().then(|| {
             let record = state.task_of(source).and_then(|task| state.record(task));
             let name = record.map(|it| it.body.name()).filter(|name| !name.is_empty());

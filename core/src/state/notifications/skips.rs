@@ -3,11 +3,13 @@
 //!
 //! A task with no URL for one of these events uses its URL for `late`, because a run that never
 //! starts is also late.
+//!
+//! A fire time that a calendar holds has no run yet. It notifies `late`, once for each hold.
 
 use core::time::Duration;
 
 use super::defaults::defaults_for;
-use super::message::Notice;
+use super::message::{Notice, Subject};
 use super::notify::{notify_url, post_notice};
 use crate::id::{RecordRef, Serial};
 use crate::invariant::Assume;
@@ -106,6 +108,22 @@ fn post_skip(
         event == NotifyEvent::Missed || skip.fire_time.since(run.scheduled_for) >= late_after;
     let fallback = notify_url(state, skip.task, NotifyEvent::Late).filter(|_| is_late);
     let Some(url) = notify_url(state, skip.task, event).or(fallback) else { return false };
-    let notice = Notice { event, url: url.into(), run, serial: skip.serial };
+    let notice = Notice { event, url: url.into(), subject: Subject::Run(run), serial: skip.serial };
     post_notice(state, skip.task, &notice, defaults_for(state, skip.task).is_some(), changes)
+}
+
+/// Notifies that a fire time is held (P20.6). A task with no URL for `late` uses that for `missed`.
+pub(in crate::state) fn notify_of_hold(
+    state: &mut State,
+    task: RecordRef,
+    fire_time: Timestamp,
+    reason: &str,
+    changes: &mut Changes,
+) {
+    let event = NotifyEvent::Late;
+    let url = notify_url(state, task, event).or(notify_url(state, task, NotifyEvent::Missed));
+    let Some(url) = url else { return };
+    let subject = Subject::Held { fire_time, reason: reason.into() };
+    let notice = Notice { event, url: url.into(), subject, serial: Serial(state.meta.next_serial) };
+    post_notice(state, task, &notice, defaults_for(state, task).is_some(), changes);
 }

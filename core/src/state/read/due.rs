@@ -135,9 +135,11 @@ impl State {
         self.records.series(task.slot)?.last_fire_time
     }
 
-    /// Whether a schedule fires when it is due, because neither it nor the cluster is paused.
+    /// Whether a schedule fires when it is due, because it is not held, and neither it nor the
+    /// cluster is paused.
     pub fn is_firing(&self, task: RecordRef) -> bool {
-        let stands = self.records.series(task.slot).is_none_or(|schedule| schedule.is_paused);
+        let stands =
+            self.records.series(task.slot).is_none_or(|it| it.is_paused || it.hold.is_some());
         !stands && self.pause_of("").is_none()
     }
 }

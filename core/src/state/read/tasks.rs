@@ -115,7 +115,7 @@ impl State {
             recurring: !record.is_done() && schedule.is_some_and(|it| it.recurrence.is_some()),
             one_off: schedule.is_none_or(|it| it.recurrence.is_none()),
             failing: schedule.is_some_and(|schedule| schedule.failures > 0),
-            planned: schedule.is_some_and(|it| it.next_run_at.is_some() && !it.is_paused),
+            planned: schedule.is_some_and(|it| it.planned().is_some()),
         })
     }
 
@@ -170,9 +170,15 @@ impl State {
             }
             (TaskStatus::Waiting, None) => match pause {
                 Some(pause) => Some(paused(WaitCode::PausedTask, "the task", pause)),
-                None => match schedule.next_run_at {
-                    Some(until) => Some(not_due(record.updated_at, until)),
-                    None => schedule.backfill.map(|hand| backfilling(record.updated_at, hand.next)),
+                None => match (schedule.next_run_at, &schedule.hold) {
+                    (Some(since), Some(reason)) => {
+                        let (code, message) = (WaitCode::UnknownCalendar, String::from(&**reason));
+                        Some(WaitView { code, message, since, until: None, position: None })
+                    }
+                    (Some(until), None) => Some(not_due(record.updated_at, until)),
+                    (None, _) => {
+                        schedule.backfill.map(|hand| backfilling(record.updated_at, hand.next))
+                    }
                 },
             },
             (

@@ -31,8 +31,8 @@ impl State {
         })
     }
 
-    /// The unpaused schedules after a position, by next fire time. A cluster pause is ignored,
-    /// because the order is the same after it.
+    /// The schedules after a position that are neither paused nor held, by next fire time. A
+    /// cluster pause is ignored, because the order is the same after it.
     pub fn next_schedules(
         &self,
         after: Option<DuePosition>,

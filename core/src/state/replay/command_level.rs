@@ -12,6 +12,9 @@ use crate::state::{ArchivedTaskRef, Command, Create, Rerun, Start, WaitEvent};
 impl Command<'_> {
     /// The lowest feature level at which every node can decode this command.
     pub fn level(&self) -> u32 {
+        if matches!(self, Self::Reschedule(it) if it.hold.is_some()) {
+            return LEVEL_5;
+        }
         if matches!(self, Self::Create(create) if create.is_id_generated) {
             return LEVEL_5;
         }

@@ -129,6 +129,8 @@ rules! {
         merges_only_same_work,
         /// Generated ids are evicted first, and a chosen id that may have been evicted is checked.
         protects_chosen_ids,
+        /// An edit of a schedule's fire times is refused while it has a backfill.
+        refuses_edit_during_backfill,
     }
 }
 

@@ -121,6 +121,7 @@ impl SettledRuns {
 fn earlier_runs_have_finished(task: &TaskView) -> bool {
     let is_idle = task.wait.as_ref().is_some_and(|wait| {
         wait.code == WaitCode::NotDue && wait.until.is_some() && wait.until == task.next_run_at
+            || wait.code == WaitCode::UnknownCalendar
     });
     task.recurrence.is_none() || task.status == TaskStatus::Waiting && is_idle
 }

@@ -195,6 +195,8 @@ const STREAK_START: u8 = 0x20;
 const PHASE: u8 = 0x10;
 /// A missed fire time follows the latest run. Level 4.
 const MISSED: u8 = 0x08;
+/// The reason of a hold follows the position. Level 5.
+const HELD: u8 = 0x04;
 
 fn put_schedule(out: &mut Vec<u8>, schedule: &RunSeries) {
     let Notified { missed, overlap } = schedule.notified;
@@ -202,7 +204,8 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &RunSeries) {
         | (u8::from(overlap) * NOTIFIED_OVERLAP)
         | (u8::from(schedule.streak_start.is_some()) * STREAK_START)
         | (u8::from(schedule.phase.is_some()) * PHASE)
-        | (u8::from(schedule.missed_before_closure.is_some()) * MISSED);
+        | (u8::from(schedule.missed_before_closure.is_some()) * MISSED)
+        | (u8::from(schedule.hold.is_some()) * HELD);
     out.put_u8(
         flags
             | match (&schedule.recurrence, schedule.backfill) {
@@ -239,6 +242,9 @@ fn put_schedule(out: &mut Vec<u8>, schedule: &RunSeries) {
     }
     if schedule.calendar_rule().is_some() {
         schedule.position.put(out);
+    }
+    if let Some(reason) = &schedule.hold {
+        out.put_text(reason);
     }
     if let (Some(_), Some(cursor)) = (&schedule.recurrence, &schedule.backfill) {
         put_backfill(out, cursor);
@@ -298,7 +304,7 @@ pub(crate) fn read_run(from: &mut Cursor<'_>) -> Result<RunView, DecodeError> {
 
 fn read_schedule(from: &mut Cursor<'_>) -> Result<RunSeries, DecodeError> {
     let first = from.u8()?;
-    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START | PHASE | MISSED);
+    let kind = first & !(NOTIFIED_MISSED | NOTIFIED_OVERLAP | STREAK_START | PHASE | MISSED | HELD);
     if kind > series::BACKFILLING {
         return Err(DecodeError::Tag("a schedule", kind));
     }
@@ -326,6 +332,7 @@ fn read_schedule(from: &mut Cursor<'_>) -> Result<RunSeries, DecodeError> {
     if schedule.calendar_rule().is_some() {
         schedule.position = Position::read(from)?;
     }
+    schedule.hold = if first & HELD != 0 { Some(from.text()?.into()) } else { None };
     schedule.backfill = if kind == series::BACKFILLING { Some(read_backfill(from)?) } else { None };
     Ok(schedule)
 }

@@ -45,6 +45,8 @@ pub(crate) struct RunSeries {
     pub(crate) notified: Notified,
     /// The missed fire time after which all fire times have been closed. Level 4.
     pub(crate) missed_before_closure: Option<MissedFire>,
+    /// Why the next fire time waits for a calendar to be extended, if it does (P20.6). Level 5.
+    pub(crate) hold: Option<Box<str>>,
     /// The task is paused, so it does not fire. Derived.
     pub(crate) is_paused: bool,
     /// The slots of the unfinished child runs, by run number. Derived.
@@ -83,6 +85,11 @@ pub(crate) struct Notified {
 }
 
 impl RunSeries {
+    /// The next fire time, unless the schedule is paused or held.
+    pub(crate) fn planned(&self) -> Option<Timestamp> {
+        self.next_run_at.filter(|_| !self.is_paused && self.hold.is_none())
+    }
+
     /// Whether a backfill is in progress and below its limit of unfinished runs.
     pub(crate) fn may_backfill(&self) -> bool {
         let room = self.live.len() < limits::UNFINISHED_RUNS_MAX;
@@ -137,7 +144,7 @@ impl RunSeries {
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
     by_slot: BTreeMap<Slot, Box<RunSeries>>,
-    /// The next fire time, serial and slot of each unpaused schedule. Derived.
+    /// The next fire time, serial and slot of each schedule that is neither paused nor held. Derived.
     due: BTreeSet<(Timestamp, u64, Slot)>,
     /// The slots of the backfills that may create a run. The leader visits no others. Derived.
     backfills: BTreeSet<Slot>,
@@ -153,9 +160,7 @@ pub(crate) struct Schedules {
 
 impl Schedules {
     pub(crate) fn insert(&mut self, slot: Slot, serial: u64, schedule: RunSeries) {
-        if let Some(next) = schedule.next_run_at
-            && !schedule.is_paused
-        {
+        if let Some(next) = schedule.planned() {
             self.due.insert((next, serial, slot));
         }
         self.by_slot.insert(slot, Box::new(schedule));
@@ -240,36 +245,38 @@ impl Schedules {
         all.into_iter().flatten().chain(failing.into_iter().flatten())
     }
 
-    /// Do not change `next_run_at` or `backfill` through this. Call [`Self::reindex`] after
+    /// Do not change `next_run_at`, `hold` or `backfill` through this. Call [`Self::reindex`] after
     /// changing failures or runs.
     pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut RunSeries> {
         self.by_slot.get_mut(&slot).map(Box::as_mut)
     }
 
+    /// Sets the next fire time, which ends any hold.
     pub(crate) fn set_next(&mut self, slot: Slot, serial: u64, next: Option<Timestamp>) {
-        let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
-        if let Some(old) = core::mem::replace(&mut schedule.next_run_at, next) {
-            self.due.remove(&(old, serial, slot));
-        }
-        if let Some(next) = next
-            && !schedule.is_paused
-        {
-            self.due.insert((next, serial, slot));
-        }
+        self.replan(slot, serial, |schedule| (schedule.next_run_at, schedule.hold) = (next, None));
+    }
+
+    pub(crate) fn set_hold(&mut self, slot: Slot, serial: u64, reason: &str) {
+        self.replan(slot, serial, |schedule| schedule.hold = Some(reason.into()));
     }
 
     pub(crate) fn set_paused(&mut self, slot: Slot, serial: u64, is_paused: bool) {
+        self.replan(slot, serial, |schedule| schedule.is_paused = is_paused);
+    }
+
+    /// Makes a change that can affect [`RunSeries::planned`].
+    fn replan(&mut self, slot: Slot, serial: u64, change: impl FnOnce(&mut RunSeries)) {
         let Some(schedule) = self.by_slot.get_mut(&slot) else { return };
-        schedule.is_paused = is_paused;
-        let Some(next) = schedule.next_run_at else { return };
-        if is_paused {
-            self.due.remove(&(next, serial, slot));
-        } else {
+        if let Some(old) = schedule.planned() {
+            self.due.remove(&(old, serial, slot));
+        }
+        change(schedule);
+        if let Some(next) = schedule.planned() {
             self.due.insert((next, serial, slot));
         }
     }
 
-    /// The next fire time, serial and slot of each unpaused schedule, earliest first.
+    /// The next fire time, serial and slot of each schedule that can fire, earliest first.
     pub(crate) fn due(&self) -> impl Iterator<Item = (Timestamp, u64, Slot)> + '_ {
         self.due.iter().copied()
     }

@@ -43,6 +43,8 @@ pub(crate) mod command {
     pub(crate) const WRITE: u8 = 46;
     pub(crate) const SEND_EVENT: u8 = 47;
     pub(crate) const SET_CALENDAR: u8 = 48;
+    /// A `Reschedule` that holds the fire time. The reason comes first.
+    pub(crate) const HOLD: u8 = 49;
 }
 
 /// The optional last part of a `Fire` command.

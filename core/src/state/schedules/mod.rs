@@ -19,8 +19,9 @@
 //!   with those names, and the `Fire` of a backfill to `fire_backfill`.
 //! - A trigger or a retry calls `trigger`, after the kernel has checked the request.
 //! - The end of a child run calls `start_period_after_run` and `pause_if_failing`.
-//! - An edit calls `apply_details`. If it changes the fire times, it first stops the backfill and
-//!   sets the next fire time. A cancel stops the backfill and clears the next fire time.
+//! - An edit calls `apply_details`. If it changes the fire times, it first sets the next fire time.
+//!   Such an edit is refused during a backfill. A cancel stops the backfill and clears the next
+//!   fire time.
 //!
 //! # Invariants
 //!

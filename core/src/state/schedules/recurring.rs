@@ -101,7 +101,7 @@ pub(in crate::state) fn fire(
     }
     // Upholds S15: a fire time fires once, and only while it is the schedule's next one (P6.3).
     if schedule.revision != fire.revision
-        || schedule.next_run_at != Some(fire.fire_time)
+        || schedule.planned() != Some(fire.fire_time)
         || fire.fire_time > state.meta.at
         || fire.next.is_some_and(|next| next <= fire.fire_time)
         || fire.skip.is_none() && Some(fire.fire_time) <= state.cluster.skips_through()
@@ -147,13 +147,17 @@ pub(in crate::state) fn fire(
     Ok(fired)
 }
 
-/// Moves the next fire time. Upholds S15: it stays after the last fire time that has fired.
+/// Moves, holds or releases the next fire time. Upholds S15: it stays after the last fire time that
+/// has fired.
 pub(in crate::state) fn reschedule(
     state: &mut State,
     reschedule: &Reschedule,
+    changes: &mut Changes,
 ) -> Result<Applied, Refusal> {
-    let Reschedule { target, revision, from, to, ref position } = *reschedule;
-    if !state.rules().reschedules() {
+    let Reschedule { target, revision, from, to, ref position, ref hold } = *reschedule;
+    let is_bad_hold =
+        hold.as_ref().is_some_and(|it| from != to || it.len() > limits::NOTE_BYTES_MAX);
+    if !state.rules().reschedules() || is_bad_hold {
         return Err(Refusal::Malformed);
     }
     let (slot, ..) = state.locate(target)?;
@@ -161,12 +165,20 @@ pub(in crate::state) fn reschedule(
     if schedule.revision != revision
         || schedule.next_run_at != Some(from)
         || Some(to) <= schedule.last_fire_time
+        || hold.is_some() && to > state.meta.at
     {
         return Err(Refusal::Stale);
     }
+    let was_held = schedule.hold.is_some();
     state.edit(slot).touch();
     calendars::set_position(state, slot, position);
     set_next_fire(state, slot, Some(to));
+    if let Some(reason) = hold {
+        state.edit(slot).hold_next_run(reason);
+        if !was_held {
+            notifications::notify_of_hold(state, target, to, reason, changes);
+        }
+    }
     Ok(Applied::Done)
 }
 

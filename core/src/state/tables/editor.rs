@@ -291,6 +291,11 @@ impl<'a> RecordEditor<'a> {
         self.records.schedules.set_next(self.slot, serial, next);
     }
 
+    pub(crate) fn hold_next_run(&mut self, reason: &str) {
+        let serial = self.touched_serial();
+        self.records.schedules.set_hold(self.slot, serial, reason);
+    }
+
     pub(crate) fn set_backfill(&mut self, cursor: Option<BackfillView>) {
         self.touch();
         self.records.schedules.set_backfill(self.slot, cursor);

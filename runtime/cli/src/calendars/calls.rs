@@ -78,7 +78,12 @@ pub(crate) fn insert(
     calendar: &v1::Calendar,
 ) -> Result<(), Failure> {
     let (revision, updated_at) = (calendar.revision, crate::now());
-    let stored = StoredCalendar { calendar: checked(calendar)?, revision, updated_at };
+    let stored = StoredCalendar {
+        calendar: checked(calendar)?,
+        revision,
+        updated_at,
+        end_is_ignored: calendar.end_is_ignored,
+    };
     calendars.insert(name.into(), Arc::new(stored));
     Ok(())
 }

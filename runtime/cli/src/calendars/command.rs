@@ -82,6 +82,7 @@ fn overview(calendars: &[v1::Calendar]) -> String {
 fn covers_until(calendar: &v1::Calendar) -> String {
     match &*calendar.runs_out_after {
         "" => "forever".to_owned(),
+        day if calendar.end_is_ignored => format!("{day} (not enforced until it is changed)"),
         day => day.to_owned(),
     }
 }

@@ -10,6 +10,7 @@ use clap::Args;
 use dtask_core::client::ResendPolicy;
 use dtask_core::spec::calendars::Calendars;
 use dtask_proto::v1;
+use dtask_server::convert::spec::{new_task, refuse_empty_schedule};
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
@@ -33,6 +34,9 @@ const CONCURRENCY: usize = 16;
 
 /// The name of the difference between the pause of a task and `paused` in its file.
 const PAUSED: &str = "paused";
+
+/// The note for a new schedule whose fire times have all passed.
+const ENDED: &str = "not created: the schedule has no fire time left; correct or remove it";
 
 /// The fields that decide the fire times of a task.
 const SCHEDULE_FIELDS: [&str; 13] = [
@@ -187,6 +191,7 @@ impl ApplyArgs {
         }
         let seen = current.as_ref().map(|current| (current.incarnation, current.revision));
         let is_paused = paused.unwrap_or(current.as_ref().is_some_and(|it| it.paused.is_some()));
+        pitfalls::refuse_new_rule(&wanted, current.as_ref())?;
         let checked = current.clone().filter(|_| self.dry_run);
         let mut row = plan(current, &wanted, paused, known)?;
         if matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
@@ -198,32 +203,41 @@ impl ApplyArgs {
         if row.result == ApplyResult::Created || row.changes.iter().any(|it| is_payload(&it.field))
         {
             pitfalls::refuse_literal_secrets(&wanted)?;
+            dtask_server::convert::new_payload::check(&wanted, None)?;
         }
         let planned = match checked.filter(|_| row.result == ApplyResult::Updated) {
             Some(it) => crate::calendars::predict_edit(client, &it, &wanted, known).await?,
             None => None,
         };
         let predicted = |paused| Timing::predicted(&wanted, crate::now(), paused, known);
-        // A placeholder cannot be updated to a schedule without a fire time, which ends at once.
+        // A schedule whose fire times have passed is not an error, because the file may be an old
+        // export, or its task may have left the history database.
         let is_recurring = wanted.every.is_some() || !wanted.cron_expr.is_empty();
-        let can_fire = || !is_recurring || predicted(false).next.is_some();
-        let placeholder =
-            (row.result == ApplyResult::Created && paused == Some(true) && can_fire())
-                .then(|| pause::placeholder(&wanted))
-                .transpose()?;
+        let is_new = row.result == ApplyResult::Created;
+        let has_ended = is_new && is_recurring && predicted(false).next.is_none();
+        let left =
+            |note| Ok(ApplyRow { note, ..ApplyRow::new(wanted.id.clone(), ApplyResult::Left) });
+        if has_ended {
+            refuse_empty_schedule(&new_task(wanted.clone(), String::new)?)?;
+        }
+        let placeholder = (is_new && paused == Some(true) && !has_ended)
+            .then(|| pause::placeholder(&wanted))
+            .transpose()?;
         let timing = match row.result {
             ApplyResult::Removed
             | ApplyResult::Unchanged
             | ApplyResult::Left
             | ApplyResult::Failed => None,
+            _ if self.dry_run && has_ended => return left(ENDED.to_owned()),
             _ if self.dry_run => {
                 Some(Timing { paused: is_paused, ..planned.unwrap_or_else(|| predicted(false)) })
             }
-            ApplyResult::Created => match create(client, &wanted, placeholder).await? {
-                Creation::Done(timing) => Some(timing),
-                Creation::Left(note) => {
-                    return Ok(ApplyRow { result: ApplyResult::Left, note, ..row });
-                }
+            // The cluster's clock decides whether the schedule has ended.
+            ApplyResult::Created => match create(client, &wanted, placeholder).await {
+                Ok(Creation::Done(timing)) => Some(timing),
+                Ok(Creation::Left(note)) => return left(note),
+                Err(it) if has_ended && it.code == code::REFUSED => return left(ENDED.to_owned()),
+                Err(failure) => return Err(failure),
             },
             ApplyResult::Updated => {
                 change(client, &wanted, seen, &row.changes).await.map_err(with_retry_hint)?

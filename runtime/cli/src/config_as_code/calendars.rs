@@ -71,7 +71,9 @@ async fn apply(
     if !matches!(row.result, ApplyResult::Created | ApplyResult::Updated) {
         return Ok(row);
     }
-    let weekdays = closed_weekdays(&wanted.name, &checked(wanted)?);
+    let calendar = checked(wanted)?;
+    calendar.check_end()?;
+    let weekdays = closed_weekdays(&wanted.name, &calendar);
     row.messages.extend(weekdays.map(|text| format!("note: {text}")));
     if let Some(current) = &current {
         let unknown = |why: Failure| vec![format!("cannot check which runs move: {}", why.message)];

@@ -29,7 +29,12 @@ fn strip(mut calendar: v1::Calendar) -> v1::Calendar {
 pub(super) fn insert(calendars: &mut Calendars, calendar: v1::Calendar) -> Result<(), Failure> {
     let calendar = strip(calendar);
     let updated_at = calendar.updated_at.map_or_else(crate::now, Timestamp::from_micros);
-    let stored = StoredCalendar { calendar: checked(&calendar)?, revision: 1, updated_at };
+    let stored = StoredCalendar {
+        calendar: checked(&calendar)?,
+        revision: 1,
+        updated_at,
+        end_is_ignored: calendar.end_is_ignored,
+    };
     calendars.insert(calendar.name.into(), Arc::new(stored));
     Ok(())
 }

@@ -5,20 +5,21 @@
 use dtask_client::api::ApiError;
 use dtask_client::api::exec::EXEC;
 use dtask_client::api::http::HTTP;
-use dtask_core::spec::{secret, zone};
+use dtask_core::api::Rejection;
+use dtask_core::spec::{Schedule, cron, secret, zone};
 use dtask_proto::v1;
+use dtask_server::convert::edit::spec_of;
+use dtask_server::convert::rejected;
+use dtask_server::convert::spec::new_task;
 use serde_json::Value;
 
 use crate::failure::Failure;
-
-const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
 /// Notes on a valid cron expression that other schedulers read differently, and on its zone.
 pub(crate) fn of_cron(expr: &str, timezone: &str) -> Vec<String> {
     let mut notes = Vec::new();
     for part in expr.split(';') {
         let fields: Vec<_> = part.split_whitespace().collect();
-        notes.extend(quartz_weekdays(&fields));
         // Any other sixth field is a weekday, and cannot be a year.
         if let [five @ .., "*"] = &fields[..]
             && five.len() == 5
@@ -60,33 +61,26 @@ pub(crate) fn refuse_literal_secrets(task: &v1::TaskSpec) -> Result<(), Failure>
     Ok(())
 }
 
-/// Quartz and Amazon EventBridge require `?` in one day field and count weekdays from 1 for Sunday.
-fn quartz_weekdays(fields: &[&str]) -> Option<String> {
-    let day_of_month = if fields.len() == 5 { 2 } else { 3 };
-    if *fields.get(day_of_month)? != "?" {
-        return None;
+/// Refuses before any request what the leader would refuse in a new task or in an edit of `current`,
+/// so that a dry run fails too.
+pub(crate) fn refuse_new_rule(
+    wanted: &v1::TaskSpec,
+    current: Option<&v1::Task>,
+) -> Result<(), Failure> {
+    let rule = |spec| match new_task(spec, String::new).map(|task| task.schedule) {
+        Ok(Schedule::Recurring(recurrence)) => Some(recurrence),
+        Ok(Schedule::Now | Schedule::At(_)) | Err(_) => None,
+    };
+    if current.and_then(|it| it.cron_expr.as_ref()) != Some(&wanted.cron_expr) {
+        cron::check_weekday_numbers(&wanted.cron_expr)?;
     }
-    let weekdays = fields.get(day_of_month + 2)?;
-    let mut named = String::new();
-    let mut is_weekday = true;
-    for c in weekdays.chars() {
-        match c.to_digit(10).filter(|_| is_weekday) {
-            // Quartz has no weekday 0, so such an expression is not from there.
-            Some(number) => named.push_str(WEEKDAYS.get(number.checked_sub(1)? as usize)?),
-            None => named.push(c),
-        }
-        is_weekday = c == ',' || is_weekday && !matches!(c, '#' | '/');
+    if let Some(current) = current.filter(|it| it.backfill.is_some())
+        && let Some((old, new)) = rule(spec_of(current)?).zip(rule(wanted.clone()))
+        && !old.same_fire_times(&new)
+    {
+        return Err(rejected(Rejection::Backfilling).into());
     }
-    let mut translated = fields.to_vec();
-    translated[day_of_month + 2] = &named;
-    let translated = translated.join(" ");
-    let meaning = dtask_core::spec::cron::explain(&translated).ok()?;
-    (named != *weekdays).then(|| {
-        format!(
-            "weekday 1 is Monday in DTask but Sunday in Quartz. If the expression comes from \
-             Quartz, write \"{translated}\": {meaning}"
-        )
-    })
+    Ok(())
 }
 
 /// A note on a zone whose name suggests another offset than it has.
@@ -125,19 +119,6 @@ pub(crate) fn refuse_ignored_zone(spec: &v1::TaskSpec) -> Result<(), ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn quartz_weekday_numbers_get_a_translation() {
-        for (expr, translated, meaning) in [
-            ("0 0 9 ? * 2-6", "0 0 9 ? * MON-FRI", "Monday through Friday"),
-            ("0 15 10 ? * 6L", "0 15 10 ? * FRIL", "last Friday"),
-            ("0 0 9 ? * 6#3 2031", "0 0 9 ? * FRI#3 2031", "3rd Friday"),
-            ("@daily; 0 9 ? * 1,7", "0 9 ? * SUN,SAT", "Sunday and Saturday"),
-        ] {
-            let notes = of_cron(expr, "UTC").concat();
-            assert!(notes.contains(translated) && notes.contains(meaning), "{notes}");
-        }
-    }
 
     #[test]
     fn six_fields_that_could_end_in_a_year_get_a_note() {

@@ -136,10 +136,17 @@ fn sentence(spec: &v1::TaskSpec, timing: Timing, calendars: &Calendars) -> Optio
         }
         Some(next) => match calendar_fires(spec, calendars) {
             None => format!("; next fire time {}, if it is open", with_distance(next)),
-            Some(fires) => match first_open(fires, Timestamp::from_micros(next)) {
-                Some(open) => format!("; next open fire time {}", with_distance(open.as_micros())),
-                None => "; the calendars close all of its upcoming fire times".to_owned(),
-            },
+            Some(fires) => {
+                match (fires.dates_end(), first_open(fires, Timestamp::from_micros(next))) {
+                    (Some(end), Some(open)) if open >= end.from => {
+                        format!("; its next run is held, because {}", end.reason())
+                    }
+                    (_, Some(open)) => {
+                        format!("; next open fire time {}", with_distance(open.as_micros()))
+                    }
+                    (_, None) => "; the calendars close all of its upcoming fire times".to_owned(),
+                }
+            }
         },
         None => "; no next fire time".to_owned(),
     };

@@ -85,8 +85,16 @@ fn next_run(task: &v1::Task, now: Timestamp) -> String {
     if task.wait.as_ref().is_some_and(|wait| wait.code() == v1::WaitCode::PausedCluster) {
         return "the cluster is paused".to_owned();
     }
+    if let Some(since) = task.next_run_at.filter(|_| is_held(task)) {
+        return format!("held since {}", times::local(since, &task.timezone));
+    }
     let at = |at| format!("{}, {}", times::relative(now, at), times::local(at, &task.timezone));
     task.next_open_at.or(task.next_run_at).map(at).unwrap_or_default()
+}
+
+/// Whether the schedule is due, but waits for a calendar or a time zone.
+fn is_held(task: &v1::Task) -> bool {
+    task.wait.as_ref().is_some_and(|wait| wait.code() == v1::WaitCode::UnknownCalendar)
 }
 
 pub(crate) fn task(task: &v1::Task) -> String {
@@ -103,6 +111,7 @@ pub(crate) fn task(task: &v1::Task) -> String {
         ("backfill", task.backfill.as_ref().map(backfill_range)),
     ];
     let closed = if task.next_open_at.is_some() { " (closed, so it is skipped)" } else { "" };
+    let closed = if is_held(task) { " (held)" } else { closed };
     let history = [
         ("runs", Some(task.runs_count.to_string())),
         ("last run", task.last_run.as_ref().map(last_run)),

@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::failure::{Failure, code};
 use crate::show::out::{self, Printer};
 use crate::show::schedule::{self, Timing};
-use crate::show::{changes, pitfalls, tables};
+use crate::show::{changes, pitfalls};
 
 /// `dtask task update`
 #[derive(Args, Clone, Debug)]
@@ -62,9 +62,11 @@ impl UpdateArgs {
         let after = spec::new_task(wanted.clone(), String::new)?;
         let keeps_clock = keeps_clock(&current, &after)?;
         self.options.refuse_ignored(&wanted, true)?;
+        pitfalls::refuse_new_rule(&wanted, Some(&current))?;
         // A stored task stays editable.
         if wanted.payload != current.payload {
             pitfalls::refuse_literal_secrets(&wanted)?;
+            dtask_server::convert::new_payload::check(&wanted, None)?;
         }
         // The node validates the calendars of a real update, which needs them only for its note.
         let calendars = calendars::of_task(client, &wanted).await;
@@ -82,7 +84,6 @@ impl UpdateArgs {
                 return Err(Failure::new(code::REFUSED, why));
             }
             let planned = calendars::predict_edit(client, &current, &wanted, &calendars).await?;
-            note_backfill_end(&current, keeps_clock);
             let plain =
                 || Timing::predicted(&wanted, crate::now(), current.paused.is_some(), &calendars);
             announce(planned.unwrap_or_else(plain));
@@ -91,7 +92,6 @@ impl UpdateArgs {
         let task = client
             .call(ResendPolicy::SameId, async |mut to| to.tasks.update_task(edit.clone()).await)
             .await?;
-        note_backfill_end(&current, keeps_clock);
         announce(Timing::changed(&task));
         super::delivery::Delivery::of_tasks([&wanted]).warn(client).await;
         out.show(&task, |_| changes::changed(&changes))?;
@@ -172,17 +172,6 @@ fn keeps_clock(current: &v1::Task, after: &NewTask) -> Result<bool, Failure> {
                 format!("run `dtask task delete {}`, then submit the task again", current.id);
             Err(Failure::usage(why).hint(hint))
         }
-    }
-}
-
-/// Prints a note if the update ends a backfill, which the list of changes would not show.
-fn note_backfill_end(current: &v1::Task, keeps_clock: bool) {
-    if let Some(backfill) = current.backfill.as_ref().filter(|_| !keeps_clock) {
-        let left = tables::format_time(Some(backfill.next_run_at));
-        out::note(&format!(
-            "note: changing the schedule ends its backfill; fire times from {left} on are not \
-             backfilled"
-        ));
     }
 }
 

@@ -73,7 +73,8 @@ pub fn rejected(rejection: Rejection) -> ApiError {
         Rejection::Backfilling => ApiError::new(
             Code::FailedPrecondition,
             Reason::BackfillUnderWay,
-            "a backfill of this task is already in progress; wait for it to finish, or stop it",
+            "a backfill of this task is already in progress; wait for it to finish, or stop it with \
+             `dtask task backfill ID --stop`",
         ),
         Rejection::CalendarInUse(used) => ApiError::new(
             Code::FailedPrecondition,

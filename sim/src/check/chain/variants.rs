@@ -157,7 +157,17 @@ impl<'a> Accepted<'a, '_> {
             ];
             out.extend(moves.map(|(revision, from, to, answer)| {
                 let position = position.clone();
-                (Reschedule(state::Reschedule { target, revision, from, to, position }), answer)
+                (
+                    Reschedule(state::Reschedule {
+                        target,
+                        revision,
+                        from,
+                        to,
+                        position,
+                        hold: None,
+                    }),
+                    answer,
+                )
             }));
         }
         out

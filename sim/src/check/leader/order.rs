@@ -60,7 +60,8 @@ fn l13_fire_times_are_in_order(
     let missed = at.plus_micros(-1_000 * FIRE_ON_TIME_MS as i64);
     let firing = ledger
         .live_schedules()
-        .filter(|(_, task)| task.paused.is_none() && ledger.queue_paused_at("").is_none());
+        .filter(|(_, task)| task.paused.is_none() && ledger.queue_paused_at("").is_none())
+        .filter(|(_, task)| task.hold().is_none());
     let mut due: Vec<_> = firing
         .filter_map(|(serial, task)| match task.kind {
             RecordKind::Recurring { next: Some(next), .. } if next <= at => {

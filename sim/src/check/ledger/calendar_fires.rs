@@ -111,6 +111,9 @@ impl Ledger {
         if answer != Applied::Done {
             return self.count_refusal((serial, moved.from.as_micros().unsigned_abs()), answer);
         }
+        if self.s155_hold_is_justified(moved)? && !self.plans.contains_key(&serial) {
+            return Ok(LedgerEvent::Nothing);
+        }
         // All simulated nodes have the same time zone tables, so only calendars move a fire time.
         let Some((own, plan)) = self.recurrence_of(serial).zip(self.plans.remove(&serial)) else {
             return Err(Violation::new("S15", format!("a correct fire time is moved: {moved:?}")));

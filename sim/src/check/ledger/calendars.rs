@@ -35,7 +35,7 @@ impl CalendarVersions {
     }
 
     /// Adds a version. It replaces one of the same entry, which no plan can have seen.
-    fn push(&mut self, index: u64, calendars: Calendars) {
+    pub(super) fn push(&mut self, index: u64, calendars: Calendars) {
         self.0.retain(|(own, _)| *own != index);
         self.0.truncate(IN_FLIGHT_MAX);
         self.0.push_front((index, calendars.into()));
@@ -77,7 +77,15 @@ impl Ledger {
             let (mut all, revision) = (Calendars::clone(self.calendars.current()), current + 1);
             all.remove(name);
             all.extend(calendar.clone().map(|calendar| {
-                (name.clone(), Arc::new(StoredCalendar { calendar, revision, updated_at: self.at }))
+                (
+                    name.clone(),
+                    Arc::new(StoredCalendar {
+                        calendar,
+                        revision,
+                        updated_at: self.at,
+                        end_is_ignored: false,
+                    }),
+                )
             }));
             self.calendars.push(self.index, all);
         }
@@ -115,12 +123,14 @@ impl Ledger {
     /// S46: a calendar is a trouble if it is missing, or its dates run out before a schedule ends.
     pub fn s46_calendar_troubles_are_exact(&self, troubles: &[Trouble], now: Timestamp) -> Verdict {
         let mut expected = BTreeMap::<&str, (Timestamp, u64)>::new();
-        for recurrence in self.live_schedules().filter_map(|(_, task)| task.recurrence()) {
+        for (task, recurrence) in
+            self.live_schedules().filter_map(|(_, it)| Some((it, it.recurrence()?)))
+        {
             for name in names(recurrence) {
                 let since = self.calendars.current().get(name).map_or(Some(now), |it| {
                     let end = end_of_dates(&it.calendar)?;
                     let outlasts = recurrence.details.ends_at.is_none_or(|last| last > end);
-                    outlasts.then(|| end.plus_micros(-NOTICE_DAYS * DAY))
+                    (outlasts || task.hold().is_some()).then(|| end.plus_micros(-NOTICE_DAYS * DAY))
                 });
                 if let Some(since) = since.filter(|since| *since <= now) {
                     expected.entry(name).or_insert((since, 0)).1 += 1;
@@ -144,7 +154,7 @@ impl Ledger {
 }
 
 /// The end in UTC of the last day that a calendar's dates cover, unless they never run out.
-fn end_of_dates(calendar: &Calendar) -> Option<Timestamp> {
+pub(super) fn end_of_dates(calendar: &Calendar) -> Option<Timestamp> {
     let dates = calendar.dates().iter().map(|it| (it.date.year, it.date.month, it.date.day));
     // A last date in January does not stand for its whole year.
     let last =

@@ -56,7 +56,7 @@ pub(super) struct ConditionsModel {
     /// Unfinished runs that have, or had, conditions or steps.
     pub(super) watched: BTreeSet<u64>,
     /// The notifications that tasks asked for and that the current entry must create.
-    due_notifications: Vec<Notification>,
+    pub(super) due_notifications: Vec<Notification>,
     /// When each queue was last resumed.
     pub(super) resumed: BTreeMap<Box<str>, Timestamp>,
     /// When a missed fire time was last consumed.

@@ -5,6 +5,7 @@ use dtask_core::spec::workflows::steps::WorkflowStep;
 use dtask_core::spec::{
     Backoff, Conditions, NotifyEvent, Profile, RetryPolicy, TaskMetadata, WorkerRequirements,
 };
+use dtask_core::time::Timestamp;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::{namespace, notify_queue};
@@ -58,6 +59,15 @@ impl Notification {
             link_path: link_path.into(),
             labels: String::new(),
         }
+    }
+
+    /// Turns a notification about run 0 into one about a held fire time, which has no run.
+    pub(super) fn about_hold(mut self, fire_time: Timestamp, reason: &str) -> Self {
+        let (start, _) = self.payload_prefix.split_once(r#""run":"#).expect("it names a run");
+        self.payload_prefix =
+            format!(r#"{start}"run":null,"scheduled_for":"{fire_time}","reason":"{reason}","#);
+        self.link_path = self.link_path.replace("/runs/0", "");
+        self
     }
 
     pub(super) fn matches(&self, id: &str, payload: &[u8]) -> bool {

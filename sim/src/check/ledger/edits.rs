@@ -101,7 +101,8 @@ impl Ledger {
     ) -> Verdict {
         let Some(task) = self.records.get_mut(&serial) else { return Ok(()) };
         let (id, due, keeps_phase) = (task.id.clone(), task.due(entry.at), task.keeps_phase);
-        let RecordKind::Recurring { recurrence, timetable, next, counted, .. } = &mut task.kind
+        let RecordKind::Recurring { recurrence, timetable, next, counted, backfill, .. } =
+            &mut task.kind
         else {
             return Err(Violation::new("S34", format!("{id} runs once, and is made to recur")));
         };
@@ -113,6 +114,8 @@ impl Ledger {
             self.apply_details(serial, entry.at);
             return Ok(());
         }
+        let ends_backfill = backfill.is_some() && entry.level >= dtask_core::member::LEVEL_5;
+        hold!("S156", !ends_backfill, "an edit of {id} ends its backfill {backfill:?}");
         // An unchanged period keeps its phase.
         let stays = recurrence.rule == new.rule
             && !recurrence.details.from_finish

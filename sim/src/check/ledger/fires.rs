@@ -35,6 +35,7 @@ impl Ledger {
         let overlap_reason = if self.skips_for_overlap(serial) { "overlap" } else { TOO_MANY_RUNS };
         let (id, profile, overlaps) =
             self.s15_fire_time_matches_calendar(entry, fire, serial, run)?;
+        self.s155_fire_time_is_covered(entry, fire)?;
         self.fire_with_calendars(fire)?;
         let skips = fire.skip.is_some() || overlaps;
         hold!(

@@ -186,7 +186,9 @@ impl Ledger {
 }
 
 fn is_planned(task: &LedgerRecord) -> bool {
-    matches!(task.kind, RecordKind::Recurring { next: Some(_), .. }) && task.paused.is_none()
+    matches!(task.kind, RecordKind::Recurring { next: Some(_), .. })
+        && task.paused.is_none()
+        && task.hold().is_none()
 }
 
 /// Whether a filter selects a task with this status.

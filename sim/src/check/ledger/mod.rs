@@ -8,6 +8,7 @@ mod assignments;
 mod attempts;
 mod audit_details;
 mod backfill;
+mod calendar_ends;
 mod calendar_fires;
 mod calendars;
 mod callers;
@@ -235,6 +236,12 @@ impl Ledger {
             Command::Fire(fire) if fire.is_backfill => self.fire_backfill(entry, fire, answer),
             Command::Fire(fire) => self.fire(entry, fire, answer),
             Command::Reschedule(moved) => self.reschedule(moved, answer),
+            Command::RaiseLevel(raise)
+                if raise.to == dtask_core::member::LEVEL_5 && answer == Applied::Done =>
+            {
+                self.ignore_passed_ends();
+                Ok(LedgerEvent::Nothing)
+            }
             Command::SetCalendar(change) => {
                 self.s128_calendar_change_is_answered(change, answer).map(|()| LedgerEvent::Nothing)
             }

@@ -46,8 +46,9 @@ impl Ledger {
     fn is_true_of_task(&self, wait: &WaitView, task: &LedgerRecord, is_idle: bool) -> bool {
         match (wait.code, &task.kind) {
             (WaitCode::NotDue, RecordKind::Recurring { next: Some(next), .. }) => {
-                wait.until == Some(*next)
+                wait.until == Some(*next) && task.hold().is_none()
             }
+            (WaitCode::UnknownCalendar, _) => task.hold() == Some(&*wait.message),
             (WaitCode::NotDue, RecordKind::Recurring { backfill: Some(cursor), .. }) => {
                 is_idle && wait.message.contains(&cursor.next.to_string())
             }

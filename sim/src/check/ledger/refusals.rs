@@ -262,6 +262,9 @@ impl Ledger {
         let keeps_clock = task
             .recurrence()
             .is_some_and(|old| old.same_fire_times(recurrence) && old.details.max_runs.is_none());
+        // S156 checks that this refusal is not left out.
+        let has_backfill = matches!(task.kind, RecordKind::Recurring { backfill: Some(_), .. });
+        reasons.may(Refusal::Backfilling, has_backfill && !keeps_clock && self.is_at_level_5());
         let due = task.due(self.at);
         let is_outdated = next.is_some_and(|next| next <= self.at)
             || due.is_some() && due != update.skipped.map(|passed| passed.due);

@@ -91,7 +91,8 @@ impl Ledger {
             && let span = (range.from.plus_micros(-1), range.to.min(next).min(self.at))
             && let Some(mut open) = self.backfills_next(serial, span)
         {
-            return open.next().flatten().is_some();
+            return open.next().flatten().is_some()
+                && !self.is_beyond_calendars(serial, range.from, span.1);
         }
         let RecordKind::Recurring {
             recurrence, timetable: Some(timetable), next: Some(next), ..

@@ -116,11 +116,12 @@ impl Ledger {
         self.unfinished.range(serial + 1..).copied()
     }
 
-    /// For each schedule that is not paused, the time from which its next fire time can be
-    /// consumed.
+    /// For each schedule that is neither paused nor held, the time from which its next fire time
+    /// can be consumed.
     pub fn fire_times(&self) -> impl Iterator<Item = (&str, Timestamp)> {
         self.next_fire_times()
             .filter(|(task, _)| task.paused.is_none() && self.queue_paused_at("").is_none())
+            .filter(|(task, _)| task.hold().is_none())
             .map(|(task, next)| {
                 // Missed fire times are consumed one after another.
                 let turn = if is_missed(next, self.at) { self.flows.caught_up_at } else { next };

@@ -61,6 +61,8 @@ pub(super) struct Visible {
     pub closed_runs: BTreeMap<u32, RunView>,
     /// The last run whose closed fire time left an earlier missed one in `dtask troubles`.
     pub keeps_missed: Option<u32>,
+    /// The latest fire time that was held and not released, and the reason.
+    pub hold: Option<(Timestamp, Box<str>)>,
 }
 
 impl Visible {
@@ -72,6 +74,7 @@ impl Visible {
             scheduled_for: created_at,
             moved_from: None,
             keeps_missed: None,
+            hold: None,
             number: 1,
             cause: RunCause::Submit,
             retry_of: None,

@@ -11,7 +11,7 @@ use dtask_core::state::{MissedFires, SetCalendar};
 use dtask_core::time::Timestamp;
 
 use super::rig::{Rig, STEP, task};
-use crate::check::calendar::{AUTUMN, DAY, HOUR, SPRING};
+use crate::check::calendar::{AUTUMN, DAY, HOUR, Month, SPRING};
 use crate::check::{Verdict, hold};
 use crate::world::calendars::{POLICIES, draw_date};
 use crate::world::config::log_uniform;
@@ -151,7 +151,7 @@ pub fn run(seed: u64) -> Verdict {
     l24_leader_catches_up(rig)
 }
 
-/// L24 and L16: the leader brings every plan in line with the calendars, and leaves nothing due.
+/// L24, L33 and L16: the leader brings every plan in line with the calendars, and leaves nothing due.
 fn l24_leader_catches_up(rig: &mut Rig) -> Verdict {
     let mut idle = 0;
     for _ in 0..TURNS_MAX {
@@ -166,6 +166,8 @@ fn l24_leader_catches_up(rig: &mut Rig) -> Verdict {
     let (ledger, now) = (rig.chain.ledger(), rig.now.wall.plus_micros(-(STEP.as_micros() as i64)));
     let outdated = Vec::from_iter(ledger.outdated_plans(now));
     hold!("L24", outdated.is_empty(), "{outdated:?} do not follow their calendars at {now}");
+    let held = ledger.needless_holds(rig.now.wall).next();
+    hold!("L33", held.is_none(), "{held:?} is still held at {now}");
     let due = ledger.fire_times().find(|it| it.1 < now);
     hold!("L16", due.is_none(), "{due:?} is still due at {now}");
     Ok(())
@@ -230,7 +232,7 @@ fn change(rig: &mut Rig, rng: &mut Rng, specs: &mut [Spec]) {
     rig.mutate(mutation);
 }
 
-/// Closes or reopens days and windows around `now`.
+/// Closes or reopens days and windows around `now`, and sometimes lets the dates run out.
 fn edit_calendar(rng: &mut Rng, old: Option<&Calendar>, now: Timestamp) -> Calendar {
     let (mut weekdays, mut dates, mut windows) = old.map_or((0x1f, Vec::new(), Vec::new()), |it| {
         (it.weekdays, it.dates().to_vec(), it.windows().to_vec())
@@ -256,5 +258,7 @@ fn edit_calendar(rng: &mut Rng, old: Option<&Calendar>, now: Timestamp) -> Calen
         12 | 13 => windows.clear(),
         _ => dates.retain(|_| rng.chance(1, 3)),
     }
-    Calendar::new(weekdays, dates, windows)
+    let mut calendar = Calendar::new(weekdays, dates, windows);
+    calendar.covers_until = rng.chance(1, 6).then(|| Month::of(day).date(day));
+    calendar
 }

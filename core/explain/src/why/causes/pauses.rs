@@ -55,10 +55,19 @@ impl Causes<'_> {
     }
 
     /// Whether the run, and earlier ones, may not have existed yet at `at`. A paused cluster fires
-    /// no schedule, and a later resume in the wait can end a pause that history lacks.
+    /// no schedule, and a later resume in the wait can end a pause that history lacks. Nor does
+    /// history show for how long a calendar held a late fire time (P20.6).
     pub(super) fn may_be_unfired(&self, wait: &Wait<'_>, at: Timestamp) -> bool {
         let is_resumed = self.cluster.resumes.iter().any(|time| at < *time && *time <= wait.to);
-        (is_resumed || self.cluster.horizon <= wait.to)
+        let late_ms = wait.to.since(self.facts.run.view.scheduled_for).as_millis();
+        let may_be_held = late_ms > dtask_core::limits::FIRE_ON_TIME_MS.into()
+            && self
+                .question
+                .task
+                .recurrence
+                .as_ref()
+                .is_some_and(|it| it.details.calendar.is_some());
+        (is_resumed || may_be_held || self.cluster.horizon <= wait.to)
             && wait.previous.is_none()
             && self.facts.run.view.cause == RunCause::Schedule
     }

@@ -28,7 +28,7 @@ fn set_holiday(history: &mut History, day: i64, date: &str) {
     let dates = vec![DateDraft { date, through: "", name: "Christmas Day" }];
     let calendar = CalendarDraft { dates, ..CalendarDraft::default() }.check(at(0));
     let (calendar, updated_at) = (calendar.expect("it is valid"), at(day * DAY));
-    let stored = StoredCalendar { calendar, revision: 1, updated_at };
+    let stored = StoredCalendar { calendar, revision: 1, updated_at, end_is_ignored: false };
     history.calendars.insert("bank".into(), Arc::new(stored));
 }
 

@@ -1,6 +1,7 @@
 //! Tests of schedules with calendars, through the leader. Their times are in January 1970, which
 //! began on a Thursday: the 3rd and 4th are a weekend. Runs never end.
 
+mod holds;
 mod omissions;
 
 use alloc::format;

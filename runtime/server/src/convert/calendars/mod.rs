@@ -65,6 +65,7 @@ pub fn summary(name: &str, stored: &StoredCalendar) -> v1::Calendar {
         revision: stored.revision,
         updated_at: Some(stored.updated_at.as_micros()),
         runs_out_after: calendar.runs_out_after().map(|day| day.to_string()).unwrap_or_default(),
+        end_is_ignored: stored.end_is_ignored,
         date_count: calendar.day_count() as u32,
         window_count: calendar.windows().len() as u32,
         ..v1::Calendar::default()

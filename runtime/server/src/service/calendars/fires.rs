@@ -2,7 +2,7 @@
 
 use dtask_client::api::ApiError;
 use dtask_core::namespace;
-use dtask_core::spec::calendars::{CalendarFire, CalendarFires, CalendarRule, OnClosed};
+use dtask_core::spec::calendars::{CalendarFire, CalendarFires, CalendarRule, DatesEnd, OnClosed};
 use dtask_core::spec::cron::{CronUnion, LocalTime};
 use dtask_core::spec::schedule::ParsedRule;
 use dtask_core::spec::{Misfire, Overlap, Recurrence, RecurrenceRule, ScheduleDetails};
@@ -14,9 +14,11 @@ use crate::convert::calendars;
 use crate::convert::spec::invalid_fields;
 use crate::service::Api;
 
-/// Iterates over fire times as the API shows them, including the closed ones.
+/// Iterates over fire times as the API shows them, including the closed ones. It ends with the
+/// calendars' dates, because later fire times are held.
 pub(in crate::service) struct ShownFires {
     fires: CalendarFires,
+    end: Option<DatesEnd>,
     zone: TimeZone,
     zone_name: Box<str>,
 }
@@ -26,7 +28,7 @@ impl ShownFires {
     pub(in crate::service) fn new(fires: CalendarFires, rule: &RecurrenceRule) -> Option<Self> {
         let RecurrenceRule::Cron { expr, zone: name, gap, fold } = rule else { return None };
         let zone = CronUnion::parse(expr, name, *gap, *fold).ok()?.zone().clone();
-        Some(Self { fires, zone, zone_name: name.clone() })
+        Some(Self { end: fires.dates_end(), fires, zone, zone_name: name.clone() })
     }
 }
 
@@ -35,6 +37,9 @@ impl Iterator for ShownFires {
 
     fn next(&mut self) -> Option<Self::Item> {
         let CalendarFire { at, closure, moved, moved_from: _ } = self.fires.next()?;
+        if self.end.as_ref().is_some_and(|end| at >= end.from) {
+            return None;
+        }
         let LocalTime { local, abbreviation } = LocalTime::of(at, &self.zone);
         let show = |time| LocalTime::of(time, &self.zone).local;
         let fire = v1::Fire {
@@ -63,7 +68,7 @@ impl Api {
         own.names.iter().try_for_each(|name| self.context.check_id(name))?;
         let calendars = self.calendars(false).await?;
         let missing = own.missing(&calendars).unwrap_or_default().to_owned();
-        let effect = describe(&own);
+        let mut effect = describe(&own);
         let parsed = ParsedRule::new(&rule).map_err(|error| invalid_fields(&[error]))?;
         let details = ScheduleDetails { calendar: Some(own), ..ScheduleDetails::default() };
         let (misfire, overlap) = (Misfire::Skip, Overlap::Skip);
@@ -74,6 +79,10 @@ impl Api {
             let detail = format!("calendar {missing} does not exist");
             ApiError::invalid("calendars", detail, "`dtask calendar list` shows the calendars")
         })?;
+        if let Some(DatesEnd { calendar, last_day, .. }) = &fires.end {
+            effect +=
+                &format!(" Calendar {calendar} ends on {last_day}, and holds later fire times.");
+        }
         Ok(Some((effect, fires)))
     }
 }

@@ -41,7 +41,14 @@ impl Api {
         self.qualify(&mut [&mut given.name]);
         self.check_calendar_name(&given.name)?;
         self.take_turn().await;
-        let (name, calendar) = (given.name.clone(), Some(calendars::check(given, when::now())?));
+        let (name, calendar) = (given.name.clone(), calendars::check(given, when::now())?);
+        // A stored calendar can be sent again as it is.
+        if let Err(error) = calendar.check_end()
+            && self.calendars(false).await?.get(&*name).is_none_or(|it| it.calendar != calendar)
+        {
+            return Err(invalid_fields(&[error]));
+        }
+        let calendar = Some(calendar);
         let change =
             SetCalendar { name: name.as_str().into(), calendar, revision: request.revision };
         let stored = self.set_calendar(change).await.and_then(|it| Ok(named(&it, &name)?));

@@ -74,10 +74,15 @@ impl CalendarsNow {
         CalendarFires::new(recurrence, &ParsedRule::new(&recurrence.rule).ok()?, &self.all)
     }
 
-    /// Those fire times from the next one on.
+    /// Those fire times from the next one on. `None` if the calendars' dates end too early for it.
     pub(in crate::service) fn upcoming(&self, task: &TaskView) -> Option<CalendarFires> {
         let fires = self.fires(task)?.resumed(task.next_run_at?, &task.progress.position);
-        Some(fires.replan(self.now, None))
+        let fires = fires.replan(self.now, None);
+        let is_held = fires
+            .dates_end()
+            .zip(fires.peek())
+            .is_some_and(|(end, next)| next >= end.from || end.holds(next, self.now));
+        (!is_held).then_some(fires)
     }
 
     /// The first open fire time of a schedule whose next one is closed.

@@ -56,7 +56,11 @@ impl Life<'_> {
     pub(super) fn may_be_unfired(&self, at: Timestamp) -> bool {
         let end = self.attempts.first().map_or(self.period.end, |it| it.opened_at);
         let mut resumes = self.audit.iter().filter(|it| it.action == AuditAction::ResumeCluster);
-        self.run.cause == RunCause::Schedule && resumes.any(|it| at < it.at && it.at <= end)
+        let may_be_held = end.since(self.run.scheduled_for).as_millis()
+            > dtask_core::limits::FIRE_ON_TIME_MS.into()
+            && self.task.recurrence.as_ref().is_some_and(|it| it.details.calendar.is_some());
+        self.run.cause == RunCause::Schedule
+            && (may_be_held || resumes.any(|it| at < it.at && it.at <= end))
     }
 
     /// Whether a pause from level 1 may hold the run at `at`, before its first attempt.

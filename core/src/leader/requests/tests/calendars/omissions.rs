@@ -46,7 +46,7 @@ fn resume_waits_for_the_plan_even_if_a_restore_left_no_position() {
     let mut rig = MutationFixture::with_calendar(always_open(), task);
     let (target, next) = (rig.state.find("r").expect("it exists"), jan(1, 9).wall);
     let position = Position::default();
-    let forget = Reschedule { target, revision: 1, from: next, to: next, position };
+    let forget = Reschedule { target, revision: 1, from: next, to: next, position, hold: None };
     let mut entry = EntryBuilder::new(rig.state.level(), jan(1, 2).wall);
     entry.push(&Command::Reschedule(forget));
     rig.index += 1;
