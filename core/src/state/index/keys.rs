@@ -64,9 +64,9 @@ pub(crate) struct KeyIndex {
     running: BTreeSet<(KeyId, Slot)>,
     /// The runs that are between two attempts, by key and serial.
     retries: BTreeSet<(KeyId, u64, Slot)>,
-    /// The latest unfinished debounced task of each key, policy and work hash. It may have started.
+    /// The latest unfinished debounced task of each key, policy and program. It may have started.
     newest: BTreeMap<(KeyId, Overlap, u64), RecordRef>,
-    /// The slot and the work hash of each unfinished debounced task, by key and serial.
+    /// The slot and the hash of the program of each unfinished debounced task, by key and serial.
     debounced: BTreeMap<(KeyId, u64), (Slot, u64)>,
     /// Keys to re-evaluate, in the order in which they were touched.
     touched: Vec<KeyId>,
@@ -205,51 +205,51 @@ impl KeyIndex {
         self.add_queued(run);
     }
 
-    /// The latest debounced task with each of these work hashes.
+    /// The latest debounced task of each of these programs.
     pub(crate) fn newest(
         &self,
         key: KeyId,
         overlap: Overlap,
-        hashes: RangeInclusive<u64>,
+        programs: RangeInclusive<u64>,
     ) -> impl Iterator<Item = RecordRef> + '_ {
-        let all = (key, overlap, *hashes.start())..=(key, overlap, *hashes.end());
+        let all = (key, overlap, *programs.start())..=(key, overlap, *programs.end());
         self.newest.range(all).map(|(_, task)| *task)
     }
 
-    /// Makes a task that [`Self::add_debounced`] has added the latest one with its work.
+    /// Makes a task that [`Self::add_debounced`] has added the latest one of its program.
     pub(crate) fn set_newest(&mut self, run: KeyedRun, overlap: Overlap) {
-        if let Some(hash) = self.debounced_work(run) {
+        if let Some(program) = self.debounced_program(run) {
             let task = RecordRef { slot: run.slot, serial: Serial(run.serial) };
-            self.newest.insert((run.key, overlap, hash), task);
+            self.newest.insert((run.key, overlap, program), task);
         }
     }
 
-    pub(crate) fn add_debounced(&mut self, run: KeyedRun, hash: u64) {
-        self.debounced.insert((run.key, run.serial), (run.slot, hash));
+    pub(crate) fn add_debounced(&mut self, run: KeyedRun, program: u64) {
+        self.debounced.insert((run.key, run.serial), (run.slot, program));
     }
 
     pub(crate) fn remove_debounced(&mut self, run: KeyedRun) {
-        let Some((_, hash)) = self.debounced.remove(&(run.key, run.serial)) else { return };
+        let Some((_, program)) = self.debounced.remove(&(run.key, run.serial)) else { return };
         for overlap in [Overlap::BufferOne, Overlap::BufferLatest] {
-            let burst = (run.key, overlap, hash);
+            let burst = (run.key, overlap, program);
             if self.newest.get(&burst).is_some_and(|task| task.slot == run.slot) {
                 self.newest.remove(&burst);
             }
         }
     }
 
-    /// The work hash of an unfinished debounced task.
-    pub(crate) fn debounced_work(&self, run: KeyedRun) -> Option<u64> {
-        let (slot, hash) = *self.debounced.get(&(run.key, run.serial))?;
-        (slot == run.slot).then_some(hash)
+    /// The hash of the program of an unfinished debounced task.
+    pub(crate) fn debounced_program(&self, run: KeyedRun) -> Option<u64> {
+        let (slot, program) = *self.debounced.get(&(run.key, run.serial))?;
+        (slot == run.slot).then_some(program)
     }
 
     pub(crate) fn debounced_len(&self) -> usize {
         self.debounced.len()
     }
 
-    /// The slots and work hashes of the unfinished debounced tasks that have this run's key and
-    /// are older.
+    /// The slots and programs of the unfinished debounced tasks that have this run's key and are
+    /// older.
     pub(crate) fn debounced_before(&self, run: KeyedRun) -> impl Iterator<Item = (Slot, u64)> + '_ {
         self.debounced.range((run.key, 0)..(run.key, run.serial)).map(|(_, task)| *task)
     }

@@ -1,7 +1,7 @@
 //! Debounce: of a burst of one-off tasks with the same concurrency key, only one runs.
 //!
 //! Tasks are debounced only against tasks with the same policy, so one client's policy cannot drop
-//! another's task. From level 5, they must also do the same work (`spec/work.rs`). A burst has
+//! another's task. From level 5, they must also have the same program (`spec/work.rs`). A burst has
 //! at most one candidate, so a command touches at most one other task. A task stops being a
 //! candidate once it has started, was edited or triggered, or has reached its maximum delay. The
 //! next task then starts a new burst.
@@ -43,7 +43,7 @@ pub(in crate::state) fn apply_debounce(
     };
     index_debounced(state, slot);
     let (own, overlap) = (state.records.keyed_run(slot)?, debounce.overlap());
-    let waiting = (state.classes.keys.newest(key, overlap, merged_work(state, own)))
+    let waiting = (state.classes.keys.newest(key, overlap, merged_programs(state, own)))
         .find(|it| is_debounce_candidate(state, *it));
     if let Some(waiting) = waiting.map(|it| it.slot) {
         if debounce == Debounce::BufferOne {
@@ -57,11 +57,11 @@ pub(in crate::state) fn apply_debounce(
     Some(state.records.debounce_deadline(slot, debounce))
 }
 
-/// The hashes of the work that a debounced task is merged with. Upholds S140.
-fn merged_work(state: &State, task: KeyedRun) -> RangeInclusive<u64> {
+/// The hashes of the programs that a debounced task is merged with. Upholds S140.
+fn merged_programs(state: &State, task: KeyedRun) -> RangeInclusive<u64> {
     let is_exact = state.rules().merges_only_same_work() && !Bug::DebounceMergesOtherWork.is_on();
-    match state.classes.keys.debounced_work(task).filter(|_| is_exact) {
-        Some(hash) => hash..=hash,
+    match state.classes.keys.debounced_program(task).filter(|_| is_exact) {
+        Some(program) => program..=program,
         None => 0..=u64::MAX,
     }
 }
@@ -84,9 +84,9 @@ pub(in crate::state) fn replace_older_tasks(state: &mut State, slot: Slot, chang
             (_, _) => !Bug::DebouncedRetrySurvives.is_on(),
         })
     };
-    let hashes = merged_work(state, own);
+    let programs = merged_programs(state, own);
     let older = state.classes.keys.debounced_before(own);
-    let older = older.filter(|(it, its)| hashes.contains(its) && policy(*it) == policy(slot));
+    let older = older.filter(|(it, its)| programs.contains(its) && policy(*it) == policy(slot));
     for older in older.map(|(older, _)| older).filter(is_outdated).collect::<Vec<_>>() {
         replace_task(state, older, changes);
     }
@@ -102,11 +102,11 @@ fn replace_task(state: &mut State, slot: Slot, changes: &mut Changes) {
 pub(in crate::state) fn index_debounced(state: &mut State, slot: Slot) {
     let is_unfinished = state.records.require(slot).is_some_and(|task| !task.is_done());
     if let Some(run) = state.records.keyed_run(slot).filter(|run| run.is_debounced && is_unfinished)
-        && state.classes.keys.debounced_work(run).is_none()
+        && state.classes.keys.debounced_program(run).is_none()
         && let Some(own) = state.records.profile_at(slot)
     {
-        let hash = work::work_hash(&own.profile.kind, state.records.payload_of(slot));
-        state.classes.keys.add_debounced(run, hash);
+        let program = work::program_hash(&own.profile.kind, state.records.payload_of(slot));
+        state.classes.keys.add_debounced(run, program);
     }
 }
 
@@ -160,9 +160,10 @@ pub(in crate::state) fn is_debounce_indexed(state: &State, slot: Slot) -> bool {
         return true;
     };
     let keys = &state.classes.keys;
-    let hash = keys.debounced_work(run);
-    let is_newest = hash.is_some_and(|it| keys.newest(key, debounce.overlap(), it..=it).eq([task]));
-    hash.is_some() == state.record(task).is_some_and(|it| !it.is_done())
+    let program = keys.debounced_program(run);
+    let is_newest =
+        program.is_some_and(|it| keys.newest(key, debounce.overlap(), it..=it).eq([task]));
+    program.is_some() == state.record(task).is_some_and(|it| !it.is_done())
         && (is_newest || !is_debounce_candidate(state, task))
 }
 

@@ -130,7 +130,7 @@ fn retried_cleanup(it: &mut Bench) -> Verdict {
     Ok(())
 }
 
-/// Neither the submit nor the start of a debounced task skips one of another command or type.
+/// Neither the submit nor the start of a debounced task skips one of another program or type.
 fn debounced_commands(it: &mut Bench) -> Verdict {
     it.set_conditions(|_| ());
     (it.profile.kind, it.profile.key) = ("exec".into(), "k".into());
@@ -139,14 +139,12 @@ fn debounced_commands(it: &mut Bench) -> Verdict {
         |id, payload| create(id, |it| (it.payload, it.start) = (payload, Start::At(time(100))));
     script! { it as "S140",
         0: [later("a", INDEX_1), later("b", INVOICE)] => Created { .. } if it.has("a", Waiting),
-        1: [later("x", INDEX_2)] => Created { .. } if it.has("a", Waiting),
-        1: [later("c", INDEX_1)] => Created { .. } if it.has("a", Skipped) && it.has("b", Waiting),
-        1: [later("y", INVOICE)] => Created { .. } if it.has("b", Skipped) && it.has("x", Waiting),
+        1: [later("c", INDEX_2)] => Created { .. } if it.has("a", Skipped) && it.has("b", Waiting),
     }
     it.profile.kind = "mail".into();
     script! { it as "S140",
         2: [submit("d", INDEX_2)] => Created { .. },
-        2: [it.start("d", 1)] => Opened { .. } if it.has("x", Waiting) && it.has("c", Waiting),
+        2: [it.start("d", 1)] => Opened { .. } if it.has("b", Waiting) && it.has("c", Waiting),
     }
     Ok(())
 }
