@@ -52,19 +52,6 @@ fn schedule_is_held_and_reported_until_its_calendar_is_extended() -> Result<()> 
 }
 
 #[test]
-fn calendar_that_stops_in_the_middle_of_a_year_must_state_its_end() -> Result<()> {
-    let dev = Dev::start("2089-01-01T00:00:00Z")?;
-    let easter = json!({"dates": [{"date": "12-25"}, {"date": "2089-04-01"}]});
-    dev.refused("PUT /v1/calendars/bank", &easter, "FIELD_INVALID", "stop at 2089-04-01")?;
-    let refused = dev.apply("calendar: bank\ndates: [2089-04-01]", &["--dry-run"]);
-    ensure!(format!("{refused:?}").contains("covers_until"), "{refused:?}");
-    for dates in ["[2088-11-23, 2089-11-23]", "[2089-04-01]\ncovers_until: forever"] {
-        dev.apply(&format!("calendar: bank\ndates: {dates}"), &[])?;
-    }
-    Ok(())
-}
-
-#[test]
 fn weekday_numbers_with_a_question_mark_are_refused() -> Result<()> {
     let dev = Dev::start("2089-01-01T00:00:00Z")?;
     dev.put_calendar("bank", &json!({}))?;

@@ -7,9 +7,8 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 
-use super::calendar::Calendar;
 use crate::limits::FIRE_ON_TIME_MS;
-use crate::spec::{ExcludedDate, FieldError};
+use crate::spec::ExcludedDate;
 use crate::time::Timestamp;
 
 /// The earliest end among the calendars of one schedule.
@@ -42,39 +41,5 @@ impl DatesEnd {
     /// The wait reason and the notification of a schedule that is held at the fire time `due`.
     pub fn hold(&self, due: Timestamp) -> String {
         format!("the fire time {due} is held, because {}", self.reason())
-    }
-}
-
-/// Whether a list of holidays stops in the middle of its last year, as that of a fiscal year or a
-/// cut download does. A year is taken to be complete if it reaches Christmas, or the month in which
-/// the previous year ends. The arguments are the last dates of those two years.
-pub fn stops_early(last: ExcludedDate, previous: Option<ExcludedDate>) -> bool {
-    let reach = |it: ExcludedDate| it.month + u8::from((it.month, it.day) >= (12, 24));
-    reach(last) < previous.map_or(13, reach)
-}
-
-impl Calendar {
-    /// Refuses a calendar that would be taken to cover a year in which its dates stop early. A
-    /// stored calendar may be like that, so call this only for a new or changed one.
-    pub fn check_end(&self) -> Result<(), FieldError> {
-        let mut dates = self.dates().iter().rev().map(|it| it.date).filter(|it| it.year > 0);
-        let Some(last) = dates.next().filter(|_| self.covers_until.is_none()) else {
-            return Ok(());
-        };
-        let previous = dates.find(|it| it.year < last.year);
-        if self.runs_out_after() == Some(last) || !stops_early(last, previous) {
-            return Ok(());
-        }
-        Err(FieldError::invalid(
-            "covers_until",
-            format!(
-                "is required, because the dates stop at {last} and later holidays may be missing"
-            ),
-            format!(
-                "set it to the last day for which the dates are complete, such as {}-12-31, or to \
-                 forever",
-                last.year
-            ),
-        ))
     }
 }

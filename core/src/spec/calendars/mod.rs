@@ -84,7 +84,7 @@ pub use self::calendar::{Calendar, Calendars, ClosedDate, ClosedWindow, FOREVER,
 pub use self::decide::{CalendarDecision, decide};
 pub use self::draft::{CalendarDraft, DateDraft, WEEKDAYS};
 pub use self::edit::ScheduleEdit;
-pub use self::end::{DatesEnd, stops_early};
+pub use self::end::DatesEnd;
 pub use self::fires::{CalendarFire, CalendarFires};
 pub use self::moves::Move;
 pub use self::open_days::Closure;

@@ -72,7 +72,6 @@ async fn apply(
         return Ok(row);
     }
     let calendar = checked(wanted)?;
-    calendar.check_end()?;
     let weekdays = closed_weekdays(&wanted.name, &calendar);
     row.messages.extend(weekdays.map(|text| format!("note: {text}")));
     if let Some(current) = &current {

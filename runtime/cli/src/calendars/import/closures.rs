@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtask_core::limits::{CALENDAR_DATES_MAX, CALENDAR_WINDOWS_MAX};
-use dtask_core::spec::calendars::{CalendarDraft, ClosedWindow, DateDraft, stops_early};
-use dtask_core::spec::{ExcludedDate, zone};
+use dtask_core::spec::calendars::{CalendarDraft, ClosedWindow, DateDraft};
+use dtask_core::spec::zone;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
 use jiff::civil::{Date, date};
@@ -257,17 +257,15 @@ impl<'a> Closures<'a> {
         self.review_ends(end);
     }
 
-    /// Doubts each file that stops in the middle of a year that the calendar covers.
+    /// Doubts each file that stops in the middle of a year that the calendar covers, as the list of
+    /// a fiscal year or a cut download does. A year is taken to be complete if it reaches Christmas,
+    /// or the month in which the file's previous year ends.
     fn review_ends(&mut self, end: Date) {
-        let listed = |it: Date| ExcludedDate {
-            year: it.year() as u16,
-            month: it.month() as u8,
-            day: it.day() as u8,
-        };
+        let reach = |day: Date| day.month() + i8::from((day.month(), day.day()) >= (12, 24));
         for (file, years) in &self.last_listed {
             let mut days = years.values().rev().copied();
             let Some(last) = days.next().filter(|last| *last < end) else { continue };
-            if stops_early(listed(last), days.next().map(listed)) {
+            if reach(last) < reach(days.next().unwrap_or_else(|| last.last_of_year())) {
                 self.report.file.clone_from(file);
                 let message = format!(
                     "the dates stop at {last}, so later holidays may be missing; pass \

@@ -42,12 +42,6 @@ impl Api {
         self.check_calendar_name(&given.name)?;
         self.take_turn().await;
         let (name, calendar) = (given.name.clone(), calendars::check(given, when::now())?);
-        // A stored calendar can be sent again as it is.
-        if let Err(error) = calendar.check_end()
-            && self.calendars(false).await?.get(&*name).is_none_or(|it| it.calendar != calendar)
-        {
-            return Err(invalid_fields(&[error]));
-        }
         let calendar = Some(calendar);
         let change =
             SetCalendar { name: name.as_str().into(), calendar, revision: request.revision };
