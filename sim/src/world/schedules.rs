@@ -86,7 +86,7 @@ fn draw_expression(rng: &mut Rng) -> String {
     let minute = pick(rng, &["*", "*", "*/2", "0-59", "0,1,59", "58-59,0-2", "30"]);
     let hour = pick(rng, &["*", "*", "0-3", "2", "1,3", "*/2", "0-23"]);
     let other = pick(rng, &WEEKDAYS);
-    let days = ["* * *", "* * ?", "? * 0", "? * 5-7", "* * sun-tue", &format!("* * {other},7")];
+    let days = ["* * *", "* * ?", "? * 0", "* * 5-7", "* * sun-tue", &format!("* * {other},7")];
     format!("{second} {minute} {hour} {}", pick(rng, &days))
 }
 

@@ -133,8 +133,16 @@ fn configure(engine: &mut Engine<'_>, queue: &ModelQueue) -> Result<(), Forecast
 }
 
 fn upsert(engine: &mut Engine<'_>, wanted: &ModelTask) -> Result<(), ForecastError> {
-    let (task, id) = (wanted.task.clone(), &wanted.task.id);
+    let (mut task, id) = (wanted.task.clone(), &wanted.task.id);
     let stored = engine.state.find(id).and_then(|task| engine.state.task_brief(task));
+    let stored_rule = stored.as_ref().and_then(|it| it.recurrence.as_ref()).map(|it| &it.rule);
+    // The real cluster may have stored a `?` that a new schedule must not have. It means `*`.
+    if let Schedule::Recurring(recurrence) = &mut task.schedule
+        && stored_rule != Some(&recurrence.rule)
+        && let RecurrenceRule::Cron { expr, .. } = &mut recurrence.rule
+    {
+        *expr = expr.replace('?', "*").into();
+    }
     let Some(stored) = stored.filter(|stored| !stored.status.is_terminal()) else {
         // A task that is paused from the start never has a run.
         return if wanted.paused { Ok(()) } else { engine.submit(id, task) };

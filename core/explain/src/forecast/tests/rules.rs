@@ -228,6 +228,7 @@ fn fire_time_in_the_spring_gap_moves_to_its_end() {
     let expected = ["2027-03-27T01:30:00Z", "2027-03-28T01:00:00Z", "2027-03-29T00:30:00Z"];
     assert_eq!(fire_times("30 2 * * *")[5..], expected);
     assert_eq!(fire_times("0 1 * * *")[0], "2027-03-22T00:00:00Z", "the window includes its start");
+    assert_eq!(fire_times("0 0 9 ? * 2-6"), fire_times("0 9 * * tue-sat"), "0.4.0 has stored it");
 }
 
 #[test]
