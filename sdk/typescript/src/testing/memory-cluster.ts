@@ -101,7 +101,8 @@ export class MemoryCluster {
     }
     const earlier = this.jobs.get(id);
     if (earlier) {
-      const [was, now] = [earlier, job].map((it) => ({ ...it.spec, at: 0, traceparent: '', tracestate: '' }));
+      const ignored = { at: 0, traceparent: '', tracestate: '', idGenerated: false };
+      const [was, now] = [earlier, job].map((it) => ({ ...it.spec, ...ignored }));
       if (isDeepStrictEqual(was, now)) return { id, created: false };
       throw new DTaskError('ID_CONFLICT', `task ${id} already exists with a different spec`);
     }

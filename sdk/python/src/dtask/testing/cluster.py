@@ -196,4 +196,5 @@ class LocalCluster:
 
 def _definition(spec: t.TaskSpec) -> dict[str, Any]:
     """The fields that a repeated submit must not change. `at` differs whenever the submit has a delay."""
-    return {it.name: value for it, value in spec.ListFields() if it.name not in ("at", "traceparent", "tracestate")}
+    ignored = ("at", "traceparent", "tracestate", "id_generated")
+    return {it.name: value for it, value in spec.ListFields() if it.name not in ignored}
