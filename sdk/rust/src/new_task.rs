@@ -104,7 +104,7 @@ impl NewTask {
 
     /// Generates an id if the task has none, so that a resent request is applied only once.
     pub(crate) fn ensure_id(&mut self) {
-        if self.option("id").is_none_or(|id| id.is_null() || id == "") {
+        if self.option("id").is_none_or(Value::is_null) {
             self.set_option("id", uuid::Uuid::now_v7().to_string());
             self.is_id_generated = true;
         }
@@ -112,6 +112,7 @@ impl NewTask {
 
     pub(crate) fn into_spec(mut self, now: Timestamp) -> Result<v1::TaskSpec, Error> {
         self.check_conflicts()?;
+        self.check_empty()?;
         self.ensure_id();
         let mut spec: v1::TaskSpec = read_fields(self.fields)?;
         spec.payload = self.payload?;
@@ -160,6 +161,15 @@ impl NewTask {
                 return Ok(());
             };
         Err(Error::refused(ApiError::invalid(field, detail, hint)))
+    }
+
+    /// Refuses an empty option, which the cluster would take for an absent one. A child is not
+    /// checked, because old runs must still replay.
+    pub(crate) fn check_empty(&self) -> Result<(), Error> {
+        let is_empty = |field: &&str| self.option(field).is_some_and(|value| value == "");
+        let Some(field) = ["id", "queue", "key"].into_iter().find(is_empty) else { return Ok(()) };
+        let hint = "give it a value, or remove the option";
+        Err(Error::refused(ApiError::invalid(field, "must not be empty", hint)))
     }
 
     fn text(&self, field: &str) -> Option<&str> {

@@ -7,7 +7,7 @@ import { DTaskError, errorOf } from './errors.js';
 import { hooksFor, type Hooks } from './hooks.js';
 import { inputCheck } from './input.js';
 import { overlay } from './options.js';
-import { checkWhen, specOf, type When } from './spec.js';
+import { checkWhen, refuseEmpty, specOf, type When } from './spec.js';
 import type { Steps } from './steps.js';
 import { checkNamespace, ownSuccessor } from './submit-checks.js';
 import type { Policies } from './task-fields.js';
@@ -65,6 +65,7 @@ export function draft(
   // A schema may restore what JSON changes, so `refusal` checks the changes in its input.
   const payload = hasSchema(type) ? serialize(input, place) : encode(input, place);
   const spec = specOf(place.type, payload, policies, when);
+  refuseEmpty(place.type, spec);
   if (typeof type !== 'string' && !('steps' in type) && type.durable) spec.durable = true;
   return typeof type !== 'string' && 'steps' in type ? { ...spec, steps: type.steps } : spec;
 }
@@ -78,6 +79,7 @@ export function oneOff(
   options: SubmitOptions,
 ): Draft<TaskSpec> {
   const { id, at, in: delay, signal: _, traceparent, tracestate, ...policies } = options;
+  refuseEmpty(place.type, { id });
   const isNow = (at ?? delay ?? undefined) === undefined;
   const when = isNow ? undefined : checkWhen(call, { at, in: delay });
   // A task without an id gets a generated one, which a busy cluster forgets before the ids that callers chose.

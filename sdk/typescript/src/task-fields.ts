@@ -44,7 +44,7 @@ export interface StepPolicies {
   queue?: string;
   /**
    * Concurrency key, such as a customer ID. Tasks with the same queue and key run one at a time, or up to the
-   * queue's `per_key` limit. Different keys are served round-robin. Empty means no key.
+   * queue's `per_key` limit. Different keys are served round-robin.
    */
   key?: string;
   /**

@@ -170,15 +170,10 @@ impl State {
             }
             (TaskStatus::Waiting, None) => match pause {
                 Some(pause) => Some(paused(WaitCode::PausedTask, "the task", pause)),
-                None => match (schedule.next_run_at, &schedule.hold) {
-                    (Some(since), Some(reason)) => {
-                        let (code, message) = (WaitCode::UnknownCalendar, String::from(&**reason));
-                        Some(WaitView { code, message, since, until: None, position: None })
-                    }
-                    (Some(until), None) => Some(not_due(record.updated_at, until)),
-                    (None, _) => {
-                        schedule.backfill.map(|hand| backfilling(record.updated_at, hand.next))
-                    }
+                None if schedule.hold.is_some() => schedule.wait_for_calendar(),
+                None => match schedule.next_run_at {
+                    Some(until) => Some(not_due(record.updated_at, until)),
+                    None => schedule.backfill.map(|hand| backfilling(record.updated_at, hand.next)),
                 },
             },
             (

@@ -8,7 +8,7 @@ use crate::id::Slot;
 use crate::limits;
 use crate::spec::calendars::{CalendarRule, Position};
 use crate::spec::{ReasonCode, Recurrence};
-use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus};
+use crate::state::view::{BackfillView, RunCause, RunView, TaskStatus, WaitCode, WaitView};
 use crate::time::Timestamp;
 
 /// The recurrence, next fire time and run counters of a task with child runs, stored in its row.
@@ -88,6 +88,18 @@ impl RunSeries {
     /// The next fire time, unless the schedule is paused or held.
     pub(crate) fn planned(&self) -> Option<Timestamp> {
         self.next_run_at.filter(|_| !self.is_paused && self.hold.is_none())
+    }
+
+    /// The wait reason of a schedule that is held.
+    pub(crate) fn wait_for_calendar(&self) -> Option<WaitView> {
+        let (since, message) = (self.next_run_at?, self.hold.as_deref()?.into());
+        Some(WaitView {
+            code: WaitCode::UnknownCalendar,
+            message,
+            since,
+            until: None,
+            position: None,
+        })
     }
 
     /// Whether a backfill is in progress and below its limit of unfinished runs.

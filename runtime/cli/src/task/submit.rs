@@ -324,7 +324,7 @@ fn finished_note(id: &str, how: &str, known: bool) -> String {
 }
 
 /// The status of the existing task, if the submit matched one that has finished.
-fn finished_status(accepted: &v1::SubmitTaskResponse) -> Option<String> {
+pub(super) fn finished_status(accepted: &v1::SubmitTaskResponse) -> Option<String> {
     let ended = match accepted.status() {
         TaskStatus::Succeeded
         | TaskStatus::Failed

@@ -5,8 +5,9 @@ use dtask_client::api::{ApiError, Reason};
 use dtask_core::api::TaskFilter;
 use dtask_core::limits;
 use dtask_core::spec::draft::check_time;
+use dtask_core::spec::schedule::{FireTimes, ParsedRule};
 use dtask_core::spec::workflows::steps::KIND as STEPS;
-use dtask_core::spec::{DstFold, DstGap, FieldError, NewTask};
+use dtask_core::spec::{DstFold, DstGap, FieldError, NewTask, Schedule};
 use dtask_core::state::view::TaskStatus;
 use dtask_core::time::Timestamp;
 use dtask_proto::v1;
@@ -25,6 +26,19 @@ pub fn new_task(
     }
     super::keys::resolve_spec(&mut spec);
     take_task(&mut spec).map(|(task, _)| task)
+}
+
+/// Refuses a new schedule that has no fire time at all, not even in the past. This is not part of
+/// [`new_task`], because such a task may be stored already.
+pub fn refuse_empty_schedule(task: &NewTask) -> Result<(), ApiError> {
+    let Schedule::Recurring(recurrence) = &task.schedule else { return Ok(()) };
+    let first = |rule| FireTimes::new(&rule, &recurrence.details).first(Timestamp::from_micros(0));
+    if ParsedRule::new(&recurrence.rule).is_ok_and(|rule| first(rule).is_none()) {
+        let detail = "the schedule will never fire, because starts_at, ends_at and except exclude \
+                      all of its fire times";
+        return Err(ApiError::invalid("cron_expr", detail, "correct one of these fields"));
+    }
+    Ok(())
 }
 
 /// Validates a spec that has an id, and also returns that id for the reply. The spec is consumed in

@@ -156,6 +156,8 @@ def pop_id(given: dict[str, Any]) -> str:
     id = given.pop("id", None)
     if id is not None and not isinstance(id, str):
         raise TypeError(f"option id: expected a string, not {id!r}")
+    if id == "":
+        raise ValueError("option id: the value is empty; pass None to get a generated id")
     return id or ""
 
 

@@ -22,7 +22,7 @@ class StepOptions(TypedDict, total=False):
     """Queue in which the task's runs wait for a worker. Default: `default`. A step inherits its workflow's value."""
     key: str
     """Concurrency key, such as a customer ID. Tasks with the same queue and key run one at a time, or up to the
-    queue's `per_key` limit. Different keys are served round-robin. Empty means no key."""
+    queue's `per_key` limit. Different keys are served round-robin."""
     priority: int
     """Priority within the queue, from 0 (lowest) to 9 (highest). Default: 5. A step inherits its workflow's value."""
     retries: int

@@ -41,8 +41,7 @@ impl<R> Call<R> {
     }
 
     /// Concurrency key, such as a customer ID. Tasks with the same queue and key run one at a time,
-    /// or up to the queue's `per_key` limit. Different keys are served round-robin. Empty means no
-    /// key.
+    /// or up to the queue's `per_key` limit. Different keys are served round-robin.
     pub fn key(self, text: &str) -> Self {
         self.option("key", text)
     }

@@ -11,7 +11,7 @@ use tonic::Code;
 
 use super::order::BatchTurn;
 use super::stored_schedules::with_earlier_default;
-use crate::convert::{spec, views};
+use crate::convert::{new_payload, spec, views};
 use crate::edge::account::{Reservation, TOKEN_REQUEST_BYTES_MAX};
 use crate::edge::context::RequestContext;
 use crate::edge::quota::MemoryCharge;
@@ -69,6 +69,7 @@ impl Api {
             }
             self.take_allowed_task(&mut draft).map_err(|error| self.count_refusal(error))?
         };
+        self.check_will_fire(&task).await.map_err(|error| self.count_refusal(error))?;
         let results = match self.claim(&key, content).await {
             Ok(before) => self.accept(vec![task], retry || before, None).await,
             Err(no) => Err(no),
@@ -184,6 +185,7 @@ impl Api {
     /// `apply` would not name the missing permission.
     fn take_allowed_task(&self, draft: &mut v1::TaskSpec) -> Result<(NewTask, String), ApiError> {
         let queue_names_it = draft.queue.contains('/');
+        new_payload::check(draft, None)?;
         let (task, id) = spec::take_task(draft)?;
         self.context.check_new_task(&task)?;
         self.check_id_namespace(&task, queue_names_it)?;
@@ -215,7 +217,11 @@ impl Api {
             if is_expensive(draft) || !results.is_empty() && results.len() % SLICE_TASKS == 0 {
                 self.take_turn().await;
             }
-            match self.take_allowed_task(draft) {
+            let checked = match self.take_allowed_task(draft) {
+                Ok(taken) => self.check_will_fire(&taken.0).await.map(|()| taken),
+                Err(error) => Err(error),
+            };
+            match checked {
                 Ok((task, id)) => {
                     bytes += task.payload.len();
                     tasks.push(task);
