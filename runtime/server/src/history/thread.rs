@@ -249,7 +249,7 @@ impl<W: HistoryWriter> HistoryThread<W> {
         }
     }
 
-    /// A trouble expires unless it is reported again, so this runs at least every [`PING_INTERVAL`].
+    /// A trouble expires unless it is reported again, so this runs every [`PING_INTERVAL`].
     fn report_troubles(&self) {
         if let (Some(report), Some(at)) = (self.report.get(), self.writer.rejected_at())
             && dtask_client::api::when::now().since(at) < REPORT_REJECTED_FOR

@@ -182,6 +182,8 @@ fn start_with(
     let admin = authenticator.tls().and_then(|_| super::auth::admin_socket(&config.data));
     let limiter = ConnectionLimiter::new(config.connections_max, authenticator);
     let expiry = Some(Expiry::new(handle.clone(), opened.store.rotations()));
+    let has_relative_history =
+        matches!(&config.history, HistoryChoice::Sqlite(path) if path.is_relative());
     let parts = ThreadParts {
         id,
         data: config.data,
@@ -196,7 +198,7 @@ fn start_with(
         inbox,
         history,
         has_default_history: matches!(config.history, HistoryChoice::Unspecified),
-        has_relative_history: matches!(&config.history, HistoryChoice::Sqlite(it) if it.is_relative()),
+        has_relative_history,
         grpc: Socket { listener: grpc_socket, admin, limiter: limiter.clone() },
         http: Socket { listener: http_socket, admin: None, limiter },
         names,
