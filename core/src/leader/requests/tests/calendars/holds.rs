@@ -122,7 +122,7 @@ fn edit_skips_a_held_fire_time_and_a_backfill_cannot_run_it() {
     rig.change(update(schedule("0 8 6 * *", OnClosed::Skip, None)), jan(6, 12));
     assert_eq!((rig.is_held(), rig.runs()), (false, ["6/9 edited".to_string()].into()));
     let range =
-        BackfillRange { from: jan(1, 0).wall, to: jan(7, 0).wall, parallel: 1, dry_run: false };
+        BackfillRange { from: jan(1, 1).wall, to: jan(7, 0).wall, parallel: 1, dry_run: false };
     let backfill =
         Mutation::Backfill { id: "r".into(), range: Some(range), request: None, retry: false };
     let reply = format!("{:?}", rig.change(backfill, jan(6, 12)));
