@@ -23,6 +23,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 #[cfg(feature = "builtin")]
+pub use builtin::account_home;
+#[cfg(feature = "builtin")]
 pub use builtin::{HttpSettings, SecretPattern, Secrets, SecretsError, UrlPrefix, watchdog};
 #[cfg(feature = "builtin")]
 #[doc(hidden)]
@@ -30,8 +32,6 @@ pub use builtin::{
     SecretMask, StderrTail, check_temporary_directory, commit_calls, exit_code, flow_fuzzing,
     flow_wire, retry_after,
 };
-#[cfg(feature = "builtin")]
-pub use builtin::account_home;
 pub use config::{Drained, WorkConfig, WorkError, random_instance};
 pub use detached::run_detached;
 pub use function::{TaskError, TaskHandle, start_function};
