@@ -213,7 +213,7 @@ export interface Policies extends StepPolicies {
    * For a schedule: how to handle a fire time that occurs while an earlier run is unfinished. Default:
    * `skip`, or `buffer_all` if `misfire` is `fire_all`. A one-off task with a `key` can set `buffer_one` or
    * `buffer_latest` to be deduplicated or debounced against a task that has the same queue, key, policy, type
-   * and command, and has not started yet.
+   * and program, and has not started yet.
    *
    * - `allow`: Start the new run concurrently.
    * - `skip`: Record the new run as skipped.

@@ -240,6 +240,7 @@ impl TaskOptions {
         let spec = v1::TaskSpec { id, id_generated, r#type, payload, ..self.what.spec(now)? };
         // The node validates again. Checking here reports mistakes without a cluster.
         convert::spec::new_task(spec.clone(), String::new)?;
+        convert::new_payload::check(&spec, None)?;
         pitfalls::refuse_literal_secrets(&spec)?;
         self.what.refuse_ignored(&spec, false)?;
         Ok(spec)

@@ -188,6 +188,7 @@ impl SubmitArgs {
         }
         dtask_client::api::combinations::check(&spec, "")?;
         convert::spec::new_task(spec.clone(), String::new)?;
+        convert::new_payload::check(&spec, None)?;
         pitfalls::refuse_literal_secrets(&spec)?;
         self.options.what.refuse_ignored(&spec, false)?;
         Ok(spec)

@@ -1,6 +1,7 @@
 //! Refuses a new payload or event that would fail in every attempt, or that a worker would partly
 //! ignore. A stored task can have such a payload, and must still run and stay editable, so these
-//! rules are not part of [`new_task`](super::spec::new_task).
+//! rules are not part of [`new_task`](super::spec::new_task). A submit over gRPC is not checked
+//! either, because it can be a stored outbox row.
 
 use dtask_client::api::{ApiError, exec};
 use dtask_core::limits;

@@ -15,6 +15,7 @@ use super::input::{BodyRules, IdempotencyHeaders, Path, QueryString, SMALL};
 use super::plain::respond;
 use super::response::{HttpResult, json_response, json_response_with, method_not_allowed};
 use super::{empty_values, etag, input};
+use crate::convert::new_payload;
 use crate::service::{Api, ID_MAX, REQUEST_ID_OF_BATCH_MAX, REQUEST_ID_OF_BULK_MAX, op};
 
 /// A body with one task. JSON escaping can make its payload up to 6 times larger.
@@ -37,6 +38,7 @@ pub(super) async fn submit(api: Api, headers: HeaderMap, body: Body) -> HttpResu
         let body = input::text(body, TASK).await?;
         let task = json::read_task(&body)?;
         empty_values::check_task(&body)?;
+        new_payload::check(&task, None)?;
         task
     };
     super::trace::inherit(&headers, std::slice::from_mut(&mut task));
@@ -136,6 +138,7 @@ async fn submit_batch(api: &Api, headers: &HeaderMap, body: Body) -> HttpResult 
     };
     for (index, task) in request.tasks.iter().enumerate() {
         combinations::check(task, format_args!("tasks[{index}]."))?;
+        new_payload::check(task, None)?;
     }
     super::trace::inherit(headers, &mut request.tasks);
     let idempotency = IdempotencyHeaders::read(headers, REQUEST_ID_OF_BATCH_MAX)?;

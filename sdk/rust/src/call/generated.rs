@@ -172,7 +172,7 @@ impl<R> Call<R> {
     /// For a schedule: how to handle a fire time that occurs while an earlier run is unfinished.
     /// Default: `Skip`, or `BufferAll` if [`Call::misfire`] is `FireAll`. A one-off task with a
     /// [`Call::key`] can set `BufferOne` or `BufferLatest` to be deduplicated or debounced against
-    /// a task that has the same queue, key, policy, type and command, and has not started yet.
+    /// a task that has the same queue, key, policy, type and program, and has not started yet.
     pub fn overlap(self, choice: options::Overlap) -> Self {
         self.option("overlap", choice)
     }

@@ -11,7 +11,7 @@ use tonic::Code;
 
 use super::order::BatchTurn;
 use super::stored_schedules::with_earlier_default;
-use crate::convert::{new_payload, spec, views};
+use crate::convert::{spec, views};
 use crate::edge::account::{Reservation, TOKEN_REQUEST_BYTES_MAX};
 use crate::edge::context::RequestContext;
 use crate::edge::quota::MemoryCharge;
@@ -185,7 +185,6 @@ impl Api {
     /// `apply` would not name the missing permission.
     fn take_allowed_task(&self, draft: &mut v1::TaskSpec) -> Result<(NewTask, String), ApiError> {
         let queue_names_it = draft.queue.contains('/');
-        new_payload::check(draft, None)?;
         let (task, id) = spec::take_task(draft)?;
         self.context.check_new_task(&task)?;
         self.check_id_namespace(&task, queue_names_it)?;
