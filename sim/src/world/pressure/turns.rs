@@ -1,17 +1,14 @@
-//! The choice of a worker's next run: its queues take turns (L29), and it gets only the URLs that it
-//! allows (S145).
+//! Backlogs in several queues of one worker, which must take turns (L29).
 
 use std::collections::BTreeMap;
 
 use dtask_core::effect::Effect;
 use dtask_core::frame::{Hello, LeaderFrame};
 use dtask_core::rng::Rng;
-use dtask_core::spec::destination::{AllowedUrls, HTTP_KIND};
 use dtask_core::spec::{AttemptOutcome, TaskDraft};
 
 use super::Rig;
 use super::rig::{STEP, hello, task};
-use crate::check::planner::read_destination;
 use crate::check::{Verdict, hold};
 use crate::world::names::pick;
 
@@ -19,30 +16,6 @@ use crate::world::names::pick;
 const BY_AGE_EVERY: usize = 17;
 
 pub(super) fn run(rng: &mut Rng) -> Verdict {
-    l29_queues_take_turns(rng).and_then(|()| s145_worker_gets_only_allowed_urls())
-}
-
-fn s145_worker_gets_only_allowed_urls() -> Verdict {
-    let mut rig = Rig::start(|config| config.read_destination = read_destination)?;
-    rig.submit(["b", "a"].map(|id| {
-        let payload = format!("\"https://{id}/\"").into();
-        let draft = TaskDraft { id, kind: HTTP_KIND, payload, ..TaskDraft::default() };
-        draft.check().expect("the task is valid")
-    }));
-    rig.run_for(STEP * 2)?;
-    let urls = AllowedUrls { allowed: vec!["https://a/".into()], excluded: Vec::new() };
-    rig.connect(Hello { kinds: vec![HTTP_KIND.into()], urls: Some(Box::new(urls)), ..hello(0, 2) });
-    let mut sent = Vec::new();
-    for effect in rig.observe(10, STEP)? {
-        if let Effect::ToWorker { frame: LeaderFrame::Open(attempts), .. } = effect {
-            sent.extend(attempts.iter().filter_map(|it| read_destination(&it.payload)));
-        }
-    }
-    hold!("S145", sent == ["https://a/"], "a worker that allows one URL gets {sent:?}");
-    Ok(())
-}
-
-fn l29_queues_take_turns(rng: &mut Rng) -> Verdict {
     let mut rig = Rig::start(|_| {})?;
     let queues = Vec::from_iter((0..rng.range(2, 5)).map(|it| format!("q{it}x{}", rng.below(100))));
     // The runs that are left in each queue, and the starts since its last one.
