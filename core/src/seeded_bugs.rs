@@ -110,7 +110,6 @@ pub enum Bug {
     WantedHistoryHeldBack,
     WhyUsesRuleAfterEdit,
     WorkerBacksOffTooLong,
-    WorkerGetsForbiddenUrl,
     WrongClockStampsEntries,
 }
 

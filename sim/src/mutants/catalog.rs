@@ -47,7 +47,6 @@ catalog! {
     WorkerBacksOffTooLong: "After its quick tries, a worker waits 30 s before it reconnects.",
 
     // Leases and workers
-    WorkerGetsForbiddenUrl: "A worker is assigned an `http` run for a URL that it does not allow.",
     QueueMissesItsTurn: "A worker starts the oldest run, so a backlog holds back its other queues.",
     LateResultFinishesRun: "A result that commits after its lease's expiry finishes the run.",
     CancelledRunRetries: "An attempt that fails before a cancel reaches its worker is retried.",
@@ -97,7 +96,7 @@ catalog! {
     MovedRunRepeats: "A run that moved to an earlier day runs again when its own day is reopened.",
     StepWaitsForOneDependency: "A step starts when its first dependency has finished.",
     DebouncedRetrySurvives: "A debounced task is retried after a newer one has started.",
-    DebounceMergesOtherWork: "A debounced task replaces one of another type or command.",
+    DebounceMergesOtherWork: "A debounced task replaces one of another type or program.",
     UniqueKeyMergesOtherWork: "A unique key answers a submit with a task of another command.",
     RetryIgnoresUpstream: "A manual retry runs although its upstream task has failed.",
     AtMostOnceRetriesTimeout: "An at-most-once run is retried after a timeout.",

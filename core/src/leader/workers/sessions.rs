@@ -455,7 +455,6 @@ impl WorkerSession {
     /// Whether the worker may send a request to a run's destination, if it has one. Upholds S145.
     pub fn allows(&self, needs: &WorkerRequirements) -> bool {
         self.hello.urls.as_ref().zip(needs.destination()).is_none_or(|(urls, to)| urls.allows(to))
-            || Bug::WorkerGetsForbiddenUrl.is_on()
     }
 
     pub fn has_label(&self, label: &str) -> bool {

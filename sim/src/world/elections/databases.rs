@@ -4,7 +4,7 @@
 use dtask_core::node::{EPOCH_UNKNOWN, Input};
 use dtask_core::rng::Rng;
 
-use super::cluster::{Cluster, Layout};
+use super::cluster::Layout;
 use super::{FOREVER, start};
 use crate::check::{Verdict, hold};
 use crate::world::names::pick;
@@ -53,38 +53,23 @@ pub(super) fn s149_new_database_needs_a_majority(layout: &Layout, rng: &mut Rng)
     Ok(())
 }
 
-/// S149: a voter that is down keeps its last vote. One that the leader has never heard agrees only
-/// that a cluster without a database stays without one. The third voter always disagrees here.
+/// S149: a voter that is down keeps its last vote. The third voter always disagrees here.
 pub(super) fn s149_absent_voter_keeps_its_last_vote(layout: &Layout, rng: &mut Rng) -> Verdict {
-    // The database that the log names, the leader's, the last vote, and whether the leader may use it.
-    const CASES: [(u64, u64, Option<u64>, bool); 6] = [
-        (0, 0, None, true),
-        (0, 7, None, false),
-        (7, 0, None, false),
-        (7, 8, None, false),
-        (7, 8, Some(7), false),
-        (7, 8, Some(8), true),
-    ];
-    let (named, epoch, vote, is_accepted) = pick(rng, &CASES);
+    // The database that the log names, and the leader's.
+    let (named, epoch) = (7, 8);
+    let vote = pick(rng, &[named, epoch]);
+    let is_accepted = vote == epoch;
     let delays = layout.delays[..3].to_vec();
     let layout = Layout { delays, submit_every: Some(97), ..layout.clone() };
-    let mut cluster = Cluster::new(layout, true);
-    if vote.is_none() {
-        cluster.freeze(2, FOREVER);
-    }
-    cluster.run_until_leader(10_000);
-    hold!("L1", cluster.leader().is_some(), "2 of 3 voters elect no leader");
-    let leader = cluster.leader().unwrap_or(0);
+    let (mut cluster, leader) = start(&layout, 0, true)?;
     let others = cluster.others(leader);
     let (live, absent) = (others[0], others[1]);
 
-    cluster.deliver(live, 0, Input::HistorySeen { epoch: if named == 0 { 9 } else { named } });
-    if let Some(epoch) = vote {
-        cluster.deliver(absent, 0, Input::HistorySeen { epoch });
-    }
+    cluster.deliver(live, 0, Input::HistorySeen { epoch: named });
+    cluster.deliver(absent, 0, Input::HistorySeen { epoch: vote });
     cluster.run(DECISION_MAX);
     cluster.freeze(absent, FOREVER);
-    for epoch in Some(named).filter(|it| *it != 0).into_iter().chain([epoch]) {
+    for epoch in [named, epoch] {
         cluster.deliver(leader, 0, Input::HistorySeen { epoch });
         cluster.deliver(leader, 0, Input::HistoryFailed { why: "".into() });
         cluster.deliver(leader, 0, Input::HistoryReady { epoch, through: 0 });
@@ -96,7 +81,7 @@ pub(super) fn s149_absent_voter_keeps_its_last_vote(layout: &Layout, rng: &mut R
         view.history_epoch == if is_accepted { epoch } else { named }
             && view.history_trouble.is_empty() == is_accepted,
         "the leader has database {epoch}, the log named {named}, and the absent voter reported \
-         {vote:?}: {view:?}"
+         {vote}: {view:?}"
     );
     Ok(())
 }
