@@ -184,8 +184,8 @@ async fn by_http(place: usize, question: &ClientRequest) -> ClientReply {
     let (method, path, body) = match question {
         ClientRequest::Submit(spec) => ("POST", "/v1/tasks".to_owned(), spec_json(spec)),
         ClientRequest::Batch(specs) => {
-            let request = v1::SubmitTasksRequest { tasks: specs.clone(), ..Default::default() };
-            ("POST", "/v1/tasks/batch".to_owned(), json(&request))
+            let tasks = Vec::from_iter(specs.iter().filter_map(spec_json)).join(",");
+            ("POST", "/v1/tasks/batch".to_owned(), Some(format!(r#"{{"tasks":[{tasks}]}}"#)))
         }
         ClientRequest::Get(id) => ("GET", format!("/v1/tasks/{id}"), None),
         ClientRequest::Wait(id, ms) => ("GET", format!("/v1/tasks/{id}/wait?timeout={ms}ms"), None),

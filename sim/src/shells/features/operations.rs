@@ -138,7 +138,10 @@ fn json(message: &impl Serialize) -> Option<String> {
 
 fn remove_defaults(value: &mut Value) {
     if let Value::Object(fields) = value {
-        fields.retain(|_, field| !field.is_null() && field != "" && field != false);
+        fields.retain(|_, field| {
+            let is_empty = field == "" || field.as_array().is_some_and(Vec::is_empty);
+            !field.is_null() && !is_empty && field != false
+        });
         fields.values_mut().for_each(remove_defaults);
     }
 }
