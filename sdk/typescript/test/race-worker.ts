@@ -62,6 +62,8 @@ const RACES = {
   'a query wins': (end) => Promise.race([query(50), query(2_000).then(end)]).then(fail),
   'a query wins before the timeout': (end) =>
     Promise.race([query(50), query(2_000).then(end), timeout(DISTANT)]).then(fail),
+  'the timeout passes after a query has won': (end) =>
+    Promise.race([query(50), query(3_000).then(end), timeout(500)]).then(() => sleep(600).then(fail)),
   'Promise.any': (end) => Promise.any([query(50), query(2_000).then(end)]).then(fail),
   'limiter with a set': (end) => Promise.race(new Set([query(50).then(fail), query(2_000).then(end)])),
   'limiter with an array': (end) => {

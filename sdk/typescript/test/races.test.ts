@@ -25,6 +25,7 @@ const AWAITED: Plan['race'][] = [
   'a later query fails first',
   'a query wins',
   'a query wins before the timeout',
+  'the timeout passes after a query has won',
   'Promise.any',
   'limiter with a set',
   'limiter with an array',

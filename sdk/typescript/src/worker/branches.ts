@@ -57,6 +57,7 @@ export class Branches {
   take(): WeakRef<Branch>[] {
     const pending = [...this.#pending].filter(([it]) => !factsOf(it.deref() ?? {}).isShared);
     const lastOf = new Map(pending.map(([branch, race]) => [race, branch]));
+    if (!this.leftovers.hasTimerOf(0)) lastOf.clear();
     this.#pending.clear();
     return pending.filter(([branch, race]) => !race || lastOf.get(race) !== branch).map(([branch]) => branch);
   }
