@@ -299,10 +299,11 @@ fn compare_answers(site: &Deployment) -> Result<()> {
             {
                 fields.retain(|name, _| !PROGRESS.contains(&name.as_str()));
             }
-            // e756e8d6 omitted the end time of a finished task's only run when it read the task
-            // from history. The run ended with its task.
+            // Earlier releases omitted the end time of a one-off task's last run when they read the
+            // task from history. The run ended with its task.
             let ended = old["finished_at"].clone();
-            if old["last_run"]["cause"] == "submit"
+            if old["cron_expr"].is_null()
+                && old["every"].is_null()
                 && let Some(run_ended @ Value::Null) = old.pointer_mut("/last_run/finished_at")
             {
                 *run_ended = ended;
