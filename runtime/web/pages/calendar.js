@@ -70,8 +70,8 @@ export default {
         ${fact('Working days', plain(calendar.weekdays.join(', ')))}
         ${fact('Closed weekdays', closedWeekdays(calendar))}
         ${fact('Dates run out', last ? `after ${last}${unenforced}` : 'never')}
-        ${fact('Owner', plain(calendar.owner))}
-        ${fact('Changed', when(calendar.updated_at, at))} ${fact('Schedules', users(calendar))}
+        ${fact('Owner', plain(calendar.owner))} ${fact('Changed', when(calendar.updated_at, at))}
+        ${fact('Schedules', users(calendar))}
       </dl>
       ${section('Closed windows', ['From', 'Until'], windows)}
       ${section('Closed dates', ['Date', 'Day'], dates)}`;
