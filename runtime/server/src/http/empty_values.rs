@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use axum::http::HeaderMap;
 use dtask_client::api::{ApiError, json};
-use dtask_client::credentials::config::NAMESPACE;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
+const NAMESPACE: &str = "DTask-Namespace";
 /// The fields that a new task or step must not have as an empty string.
 const TASK_FIELDS: [&str; 8] =
     ["id", "unique", "key", "type", "queue", "cron_expr", "timezone", "owner"];
@@ -51,7 +51,7 @@ pub(super) fn check_batch(body: &[u8]) -> Result<(), ApiError> {
 pub(super) fn check_selection(headers: &HeaderMap, body: &[u8]) -> Result<(), ApiError> {
     if headers.get(NAMESPACE).is_some_and(|name| name.is_empty()) {
         let hint = "name a namespace, or omit the header to act on all namespaces";
-        return Err(ApiError::invalid("DTask-Namespace", "must not be empty", hint));
+        return Err(ApiError::invalid(NAMESPACE, "must not be empty", hint));
     }
     let Selection { ids, filter, search } = json::read(body)?;
     if ids.is_some_and(|ids| ids.is_empty()) {
